@@ -26,6 +26,7 @@ test: $(READY)  ## run the fast tests
 
 test-integration: $(READY)  ## run the slow tests that CI requires; a skipped test fails
 	bash scripts/install_chromium.sh
+	bash scripts/install_postgres.sh
 	$(BIN)/python -m pytest -m integration -n 3 --dist loadfile --no-loadscope-reorder --fail-on-skip --durations 20
 
 test-slow: $(READY)  ## run the remaining slow tests, as the weekly workflow does
@@ -33,6 +34,7 @@ test-slow: $(READY)  ## run the remaining slow tests, as the weekly workflow doe
 
 test-all: $(READY)  ## run every test, with many examples per property
 	bash scripts/install_chromium.sh
+	bash scripts/install_postgres.sh
 	SYMPHONY_TESTS=thorough $(BIN)/python -m pytest -n 3 --dist loadfile
 
 lint: $(READY)

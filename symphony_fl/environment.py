@@ -24,6 +24,11 @@ PINNED_FLOWER = "1.42."
 """The prefix of the Flower versions that the guarded SuperLink and devices need."""
 LOOPBACK_HOSTS = ("127.0.0.1", "localhost", "::1")
 GATEWAY_MODULES = ("fastapi", "joserfc", "prometheus_client", "a2a", "django_htmx", "python_multipart")
+PASSWORD_PARAMETER = re.compile(r"(?<=[?&])((?:ssl)?password)=([^&\n]*)", re.IGNORECASE)
+# People paste passwords unescaped, so one ends at the last @. A port that a query follows is not a password.
+DATABASE_PASSWORD = re.compile(
+    r"((?:postgres|sql|mariadb)(?:\+\w+)?://?[^\s/:\[]*):(?!\d+/[\w.-]*[?:\s])(.*)@", re.I
+)
 
 
 class MissingExtraError(ImportError):
@@ -110,6 +115,7 @@ def bypass_proxy_for_loopback(variables: MutableMapping[str, str]) -> None:
 
 def hide_password(text: str) -> str:
     """Mask the password of every URI in `text`."""
+    text = DATABASE_PASSWORD.sub(r"\1:***@", PASSWORD_PARAMETER.sub(r"\1=***", text))
     return re.sub(r"(://[^\s/:@]*):[^\s/]*@", r"\1:***@", text)
 
 

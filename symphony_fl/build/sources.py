@@ -66,6 +66,7 @@ class Source:
     proposers: tuple[type[ComponentOptions], ...] = ()  # its choices of `selfplay`, registered with it
     own_options: tuple[str, ...] = ()  # of `tasks.rows`; other kinds reject them
     unused_options: tuple[str, ...] = ()  # of `tasks.rows`; this kind rejects them
+    exported_options: tuple[str, ...] = ()  # of `tasks.rows`, with which `load` opens an export on a database
     template_fields: tuple[str, ...] = ()  # in their required order; empty: any
     is_generated = (
         False  # tasks have no epoch and many right answers, and only `tasks.rows.questions` are real
@@ -77,6 +78,10 @@ class Source:
     def selector(self) -> Values:
         """The options of `tasks.rows` that select this kind."""
         return {"kind": self.name}
+
+    def reads_url(self, url: str) -> bool:
+        """Return whether training data of this kind may be at this URL."""
+        return False
 
     def detect(self, paths: Sequence[str], options: Values) -> bool:
         """Return whether the data of `train` is of this kind, given the user's `tasks.rows` options."""

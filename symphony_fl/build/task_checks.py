@@ -19,6 +19,7 @@ from symphony_fl.config.recipe import LocalRecipeError, RecipeError
 from symphony_fl.config.rows import MAX_DESCRIPTION, MAX_EXAMPLE_LENGTH, MAX_EXAMPLES, MAX_LABELS, RowsOptions
 from symphony_fl.data.tables import DataError
 from symphony_fl.data.templates import parse_template
+from symphony_fl.environment import hide_password
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.base import ChatSkill, SkillError
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
@@ -48,6 +49,10 @@ def check_rows(recipe: Recipe) -> None:
         paths = [(key, getattr(rows, key)) for key in ("source", "test", "unlabelled", "questions")]
         paths += [("files", file) for file in rows.files]
         for key, path in paths:
+            if hide_password(path) != path:  # recipe files and overrides have lost it by now
+                raise LocalRecipeError(f"tasks.rows.{key}: holds a password; remove it and set PGPASSWORD")
+            if key in ("source", "files") and get_source(rows).reads_url(path):
+                continue
             on_hub = path.count("/") == 1 and not path.startswith(".")
             if path and not on_hub and not path.startswith(("/", "~")):
                 raise LocalRecipeError(

@@ -45,6 +45,7 @@ from symphony_fl.cli import (
     train,
 )
 from symphony_fl.cli.arguments import Command
+from symphony_fl.environment import hide_password
 from symphony_fl.errors import printable
 from symphony_fl.storage.folders import keep_private
 
@@ -259,6 +260,7 @@ def _format_error(error: Exception) -> str:
 
 def _print_error(message: str) -> None:
     """Print the message to standard error as one printable line that starts with "symphony: "."""
+    message = hide_password(message)
     print(f"symphony: {printable(message, len(message))}", file=sys.stderr)
 
 

@@ -47,7 +47,7 @@ def predict(
 ) -> int:
     """Add one agent's answer and its confidence to every row of a table.
 
-    Repeat an interrupted command to continue it.
+    A run on a database also adds each query's rows. Repeat an interrupted command to continue it.
     """
     from symphony_fl.data.writers import check_output
 

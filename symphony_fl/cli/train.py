@@ -20,7 +20,8 @@ def train(
         list[str],
         typer.Argument(
             metavar="DATA... [key=value]...",
-            help="A dataset, SQLite file or folder of documents, or one per agent; then changes such as rounds=10.",
+            help="A dataset, a database (SQLite file, PostgreSQL URL or folder of tables) or a folder of documents, "
+            "or one per agent; then changes such as rounds=10.",
         ),
     ],
     model: Annotated[

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+from urllib.parse import unquote
 
 import yaml
 
 from symphony_fl.config.rows import is_model_writer
+from symphony_fl.environment import DATABASE_PASSWORD, PASSWORD_PARAMETER
 
 _REWARD_MODEL = "model:"
 _HUB_NAME = re.compile(r"\w[\w.-]*/\w[\w.-]*")
@@ -21,12 +24,36 @@ _DATA_FILE = re.compile(
 )
 
 
+def is_postgres_url(source: str) -> bool:
+    """Return whether a source is a PostgreSQL URL, also in SQLAlchemy's form."""
+    return bool(re.match(r"postgres(ql)?(\+\w+)?://", source, re.IGNORECASE))
+
+
+def take_password(url: str) -> str:
+    """Return a URL without its passwords, which move to the environment of this process and its children."""
+    passwords = {name.lower(): value for name, value in PASSWORD_PARAMETER.findall(url)}
+    url = re.sub(r"(?<=[?&])&+", "", PASSWORD_PARAMETER.sub("", url)).rstrip("?&") if passwords else url
+    if match := DATABASE_PASSWORD.search(url):
+        url, passwords["password"] = f"{url[: match.end(1)]}@{url[match.end() :]}", match[2]
+    for name, value in passwords.items():
+        os.environ[name_password_variable(url, name)] = unquote(value).replace("\0", "")
+    return url
+
+
+def name_password_variable(url: str, parameter: str) -> str:
+    """Return the environment variable of `take_password` for a URL's `password` or `sslpassword`."""
+    return f"SYMPHONY_{parameter}_{hashlib.sha256(os.fsencode(url)).hexdigest()[:16]}".upper()
+
+
 def resolve_data_path(source: str, folder: Path) -> str:
     """Return `source` as an absolute path, resolved against `folder`.
 
-    An empty string, a URL, a path from `~` and a hub name that does not exist in `folder` are returned unchanged.
+    An empty string, a path from `~` and a hub name that does not exist in `folder` are returned unchanged.
+    A URL loses its password, so that no recipe holds one.
     """
-    if not source or source.startswith("~") or "://" in source or "\0" in source:
+    if "://" in source:
+        return take_password(source)
+    if not source or source.startswith("~") or "\0" in source:
         return source
     path = folder / source
     if _DATA_FILE.search(source):

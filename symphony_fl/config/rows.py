@@ -26,8 +26,8 @@ class RowsOptions(Options):
     )
     source: str = option(
         "",
-        "training data: a file or folder, relative to the recipe, or a hub dataset owner/name; empty: `files`, or "
-        "each device's `symphony up --data NAME=PATH`",
+        "training data: a file or folder, relative to the recipe, a hub dataset owner/name or a PostgreSQL URL; "
+        "empty: `files`, or each device's `symphony up --data NAME=PATH`",
     )
     files: list[str] = option([], "one training file per agent, instead of `source`")
     split: str = option("train", "split of a folder or hub dataset")
@@ -52,7 +52,7 @@ class RowsOptions(Options):
     ] = option(
         "exact",
         "comparison of a completion with the answer; match ignores case, emphasis and articles; reward uses "
-        "`rewards` and needs no answers; sql: the training data is an SQLite file, and queries are run on it",
+        "`rewards` and needs no answers; sql: the training data is a database, and queries are run on it",
     )
     prompt: str = option("", "column with the prompt; empty: inferred")
     answer: str = option("", "column with the answer; empty: inferred")
@@ -113,10 +113,20 @@ class RowsOptions(Options):
         "writer of the generated queries' questions (selfplay=queries): self, a chat model, or an OpenAI-compatible "
         "endpoint as URL#MODEL, which receives names and values of the database; empty: templates",
     )
+    linking: Literal["words", "auto"] = option(
+        "words",
+        "format of a database's prompts; auto, which `symphony train` sets, shows up to 64 columns whole, infers keys "
+        "from values, and converts blanks and Unix times; words shows up to 24 columns that match the question",
+    )
+    exclude: list[str] = option(
+        [],
+        "tables and columns of a database that are never read, as TABLE or TABLE.COLUMN, with * for any text",
+    )
+    reveal: list[str] = option([], "columns of a database that only look secret, in the form of `exclude`")
 
     @property
     def is_database(self) -> bool:
-        """Whether the training data is an SQLite file."""
+        """Whether the training data is a database."""
         return self.metric == "sql"
 
 

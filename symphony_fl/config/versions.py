@@ -101,6 +101,9 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "shapes": [],
         "writer": "",
         "kind": "",
+        "linking": "words",
+        "exclude": [],
+        "reveal": [],
     },
 }
 

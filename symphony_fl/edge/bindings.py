@@ -14,6 +14,7 @@ from pydantic import TypeAdapter
 from symphony_fl.config.bindings import Bindings
 from symphony_fl.config.paths import (
     find_module_file,
+    is_postgres_url,
     parse_reward_code,
     parse_reward_model,
     resolve_data_path,
@@ -116,7 +117,7 @@ def _parse_paths(option: str, entries: Sequence[str]) -> dict[str, str]:
     for name, value in _split_entries(option, entries, "PATH"):
         if name in paths:
             raise EdgeError(f"{option} {name}: given twice; put several files in one folder")
-        if not os.path.exists(value):
+        if not (os.path.exists(value) or (option == "--data" and is_postgres_url(value))):
             raise EdgeError(f"{option} {name}={value}: no such file or folder")
         paths[name] = resolve_data_path(value, Path.cwd())
     return paths

@@ -15,6 +15,8 @@ from pathlib import Path
 
 import psutil
 
+from symphony_fl.environment import hide_password
+
 PACKAGES = ("flwr", "ray", "torch", "transformers", "peft", "trl", "numpy", "mlflow")
 
 
@@ -44,7 +46,7 @@ def origin(checkout: Path) -> dict[str, str]:
         for previous, word in pairwise([program, *words])
     ]
     return {
-        "command": shlex.join([Path(program).name or "python", *words]),
+        "command": shlex.join([Path(program).name or "python", *map(hide_password, words)]),
         "user": _get_user(),
         "commit": commit(checkout),
         "machine": processor(),

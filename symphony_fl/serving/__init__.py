@@ -12,6 +12,7 @@ answer_reader.py  the answer in a completion, for all of these
 pyfunc.py         the predictor as an MLflow model
 run_list.py       summaries of all runs
 export.py         an agent's adapter as a folder for others; merge.py: within its model; modelfile.py: for Ollama
+exported.py       the settings with which `load` opens an export on a database
 portable.py       configuration and tokenizer files that Transformers 4 and converters also read
 ollama_route.py   the way into Ollama: directly, or through GGUF
 panel.py          agents compare answers that no program can check

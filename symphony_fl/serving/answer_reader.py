@@ -11,7 +11,8 @@ trained to write a bare label, so their probabilities mean little, and a right a
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from typing import Any
 
 import torch
 
@@ -41,6 +42,9 @@ class Prediction:
     problem : the reason why the input has no answer, such as an empty cell; otherwise empty.
     completion : the text that the model wrote.
     replaced : whether the completion gave no label, so that `answer` is the most probable one.
+    sql : for a database, the query as it was run: in the server's dialect, and with any conversion of columns.
+    columns, rows : its result. `rows` is None if no query ran.
+    error : the reason why the query failed.
     """
 
     answer: str
@@ -48,6 +52,10 @@ class Prediction:
     problem: str = ""
     completion: str = ""
     replaced: bool = False
+    sql: str = ""
+    columns: tuple[str, ...] = ()
+    rows: list[tuple[Any, ...]] | None = field(default=None, hash=False)
+    error: str = ""
 
 
 class AnswerReader:

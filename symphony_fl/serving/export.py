@@ -21,6 +21,7 @@ from symphony_fl.data.templates import parse_template
 from symphony_fl.learning.saved_adapter import CONFIG
 from symphony_fl.serving.card_code import build_card_code
 from symphony_fl.serving.device_run import DeviceRun
+from symphony_fl.serving.exported import write_settings
 from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent
 from symphony_fl.serving.merge import save_merged
 from symphony_fl.serving.modelfile import build_modelfile
@@ -31,6 +32,22 @@ from symphony_fl.storage.folders import home_folder
 from symphony_fl.storage.versions import read_result
 
 BASE = "base"  # subdirectory for a local base model
+_DATABASE_USAGE = """## Usage
+
+The prompt holds the database's tables and the cells that the question names. Symphony-FL builds it and runs the query:
+
+```py
+import symphony_fl as sf
+
+model = sf.load(".", database="my.sqlite")  # or a folder of tables, or a PostgreSQL URL
+prediction = model("your question")
+print(prediction.sql, prediction.rows)
+```
+
+## Without Symphony-FL
+
+Here the input must be a whole prompt, not a bare question. `model.skill.request("your question").prompt` shows one.
+"""
 
 
 @dataclass(frozen=True)
@@ -130,6 +147,8 @@ def _write_export(
             shutil.copytree(base, staging / BASE)
             _set_base(staging, str(folder.absolute() / BASE))  # PEFT resolves it from the working directory
         card = _build_card(recipe, title, origin, BASE if Path(base).is_dir() else base, merged=form.merge)
+        if write_settings(recipe, staging):
+            card = card.replace("## Usage\n", _DATABASE_USAGE)
         (staging / "README.md").write_text(card, encoding="utf-8")
         if modelfile:
             write_modelfiles(staging, modelfile)

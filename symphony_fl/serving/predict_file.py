@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
@@ -20,14 +21,16 @@ from symphony_fl.data.names import normalize_name
 from symphony_fl.data.sheets import detect_delimiter
 from symphony_fl.data.tables import MAX_COLUMNS, MAX_ROWS, stream_table
 from symphony_fl.data.text_files import detect_encoding, read_lines
-from symphony_fl.data.writers import check_sheet_row, format_cell, merge_types, write_table
+from symphony_fl.data.writers import MAX_SHEET_CELL, check_sheet_row, format_cell, merge_types, write_table
 from symphony_fl.requests.aggregation import describe_replaced
+from symphony_fl.serving.exported import runs_queries
 from symphony_fl.serving.input_rows import RowRenderer, list_input_columns
 from symphony_fl.serving.predict_journal import Journal, name_journal, open_journal
 from symphony_fl.serving.predictor import SAMPLE_ROWS, Prediction, Predictor
 
 CHUNK_ROWS = 128
 ANSWER, CONFIDENCE, UNREADABLE = "prediction", "confidence", "unreadable"
+QUERY_COLUMNS = ("columns", "rows", "error")
 LISTED = 5  # reasons in a report, and rows per reason
 
 
@@ -63,6 +66,7 @@ class Outcome:
     problems: dict[str, list[str]] = field(default_factory=dict)
     replaced: int = 0
     first_replaced: list[str] = field(default_factory=list)
+    failed: int = 0  # queries
 
     def add(self, location: str, prediction: Prediction, *, is_label: bool) -> None:
         """Count a row, with its problem and `location` if it has no answer, or else with its label if `is_label`."""
@@ -82,6 +86,8 @@ class Outcome:
         """Yield one warning per reason, and one about replaced answers."""
         for problem, locations in self.problems.items():
             yield f"warning: no prediction for {_list_rows(locations, self.unanswered[problem])}: {problem}"
+        if self.failed:
+            yield f"warning: {self.failed:,} of the queries gave no result; the last column has each reason"
         if self.replaced:
             yield (
                 f"warning: {describe_replaced(self.replaced, self.rows - self.unanswered.total())}: "
@@ -131,7 +137,9 @@ def predict_file(
     raw, answer, confidence = (
         _find_free_name(name, survey.names) for name in (UNREADABLE, ANSWER, CONFIDENCE)
     )
-    for line in (*notes, f"{renderer.describe()}; adding {answer!r} and {confidence!r}"):
+    results = [_find_free_name(name, survey.names) for name in QUERY_COLUMNS if runs_queries(predictor.skill)]
+    *added, last = map(repr, (answer, confidence, *results))
+    for line in (*notes, f"{renderer.describe()}; adding {', '.join(added)} and {last}"):
         report(line)
     outcome, predictor = Outcome(), predictor.freeze()
 
@@ -156,17 +164,20 @@ def predict_file(
                 if isinstance(cells, RowError):
                     yield {raw: cells.text}
                 elif prediction.confidence is None:
-                    yield cells | {answer: None, confidence: None}
+                    yield cells | dict.fromkeys([answer, confidence, *results])
                 else:
+                    result = _format_result(prediction, output.suffix.lower())
+                    outcome.failed += bool(result[-1])
                     yield cells | {
                         answer: prediction.answer,
                         confidence: float(f"{prediction.confidence:.4g}"),
+                        **dict(zip(results, result, strict=False)),
                     }
             progress(journal.rows, survey.rows)
 
     if output.suffix.lower() == ".parquet":
         merge_types(survey.types, [{confidence: 1.0}])
-    names = [*survey.names, *[raw] * bool(survey.unreadable), answer, confidence]
+    names = [*survey.names, *[raw] * bool(survey.unreadable), answer, confidence, *results]
     columns = {name: survey.types.get(name) for name in names}
     fingerprint = {
         "input": _digest(survey.digests),
@@ -188,6 +199,19 @@ def predict_file(
                 )
             raise
     return outcome
+
+
+def _format_result(prediction: Prediction, suffix: str) -> tuple[Any, Any, str | None]:
+    """Return the cells of `QUERY_COLUMNS`: lists in a JSON file, and JSON text in any other."""
+    if prediction.rows is None:
+        return None, None, prediction.error or None
+    columns, rows = (
+        json.dumps(part, ensure_ascii=False, default=bytes.hex).encode(errors="replace").decode()
+        for part in (prediction.columns, prediction.rows)
+    )
+    if suffix == ".xlsx" and len(rows) > MAX_SHEET_CELL:
+        return columns, None, f"{len(prediction.rows):,} rows do not fit a cell; write .jsonl or .csv"
+    return (json.loads(columns), json.loads(rows), None) if "json" in suffix else (columns, rows, None)
 
 
 def _split_chunks(rows: Iterator[SourceRow]) -> Iterator[list[SourceRow]]:

@@ -89,7 +89,7 @@ def open_journal(output: Path, fingerprint: Mapping[str, Any], *, overwrite: boo
 
 def _encode_line(values: Mapping[str, Any]) -> bytes:
     """Return one line of JSON."""
-    return json.dumps(values).encode() + b"\n"
+    return json.dumps(values, default=bytes.hex).encode() + b"\n"
 
 
 def _list_changes(header: bytes, fingerprint: Mapping[str, Any]) -> str:

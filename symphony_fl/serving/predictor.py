@@ -16,13 +16,14 @@ from typing import Any, Protocol
 import numpy as np
 
 from symphony_fl.build.components import install_sources
-from symphony_fl.build.learners import task_form
+from symphony_fl.build.learners import recipe_policy, task_form
 from symphony_fl.build.resources import plan_serving
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.resources import Resources
 from symphony_fl.data.errors import DataError, RowError
 from symphony_fl.data.values import is_conversation
+from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.rl.sampling import complete_greedily
@@ -30,6 +31,7 @@ from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skipped import LogitsNotFinite
 from symphony_fl.requests.aggregation import describe_replaced
 from symphony_fl.serving.answer_reader import AnswerReader, Prediction
+from symphony_fl.serving.exported import is_export, read_export, replace_database
 from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent, load_policy
 from symphony_fl.serving.input_rows import RowRenderer
 from symphony_fl.serving.replies import TextSkill, render_input, select_skill
@@ -57,7 +59,7 @@ class Predictor:
     def __init__(
         self,
         recipe: Recipe,
-        adapter: Path,
+        adapter: Path | None,
         *,
         agent: int = 0,
         skill: str = "",
@@ -129,6 +131,10 @@ class Predictor:
         """Install the run's skills and adapter, since another run may have used this process since the last call."""
         install_sources(self.recipe)
         if self._frozen is None:
+            if self._adapter is None:  # a merged export, which a zero adapter leaves as it is
+                policy = recipe_policy(self.recipe, 0, self._placement)
+                policy.set(policy.initial(0))
+                return policy
             return load_policy(self.recipe, self._adapter, self._placement)
         policy, vector = self._frozen
         policy.set(vector)
@@ -145,8 +151,7 @@ class Predictor:
         if task_form(self.recipe).chat:
             parts.append(str(policy.base.transformers_tokenizer().chat_template))
         if isinstance(self.skill, PromptAnswer) and self.skill.reads_source:
-            status = Path(self.skill.path).expanduser().stat()
-            parts.append(f"{self.skill.path} {status.st_size} {status.st_mtime_ns}")
+            parts.append(self.skill.stamp_source())
         return [*parts, self.skill.name if self.skill else ""]
 
     def answer_all(
@@ -175,7 +180,17 @@ class Predictor:
         predictions |= zip(
             prompts, self._complete(policy, list(prompts.values()), limit, constrain), strict=True
         )
-        return [predictions[index] for index in range(len(items))]
+        return [self._add_rows(predictions[index]) for index in range(len(items))]
+
+    def _add_rows(self, prediction: Prediction) -> Prediction:
+        """Run the answer if it is a query, and return the prediction with its rows or its error."""
+        if prediction.problem or not isinstance(self.skill, PromptAnswer):
+            return prediction
+        try:
+            result = self.skill.run_answer(prediction.answer)
+        except SqlError as error:
+            return replace(prediction, error=error.detail)
+        return replace(prediction, **result._asdict()) if result else prediction
 
     def render_text(self, policy: Policy, text: str | None) -> Prompt:
         """Return the run's prompt for a text. Raises RowError if the text is missing or blank."""
@@ -222,14 +237,19 @@ class HasFolder(Protocol):
         ...
 
 
-def load(run: str | Path | HasFolder | None = None, *, agent: int = 0, skill: str = "") -> Predictor:
+def load(
+    run: str | Path | HasFolder | None = None, *, agent: int = 0, skill: str = "", database: str | Path = ""
+) -> Predictor:
     """Load a trained agent for predictions.
 
     Parameters
     ----------
-    run : a run's directory, name or `Result`; by default the run that finished last.
+    run : a run's directory, name or `Result`, or the export of a run on a database; by default the run that
+        finished last.
     agent : the agent whose adapter is used.
     skill : the skill whose prompts apply, if the run has several.
+    database : an SQLite file, a folder of tables or a PostgreSQL URL to answer from; by default the agent's own.
+        An export needs one.
 
     Raises
     ------
@@ -240,9 +260,22 @@ def load(run: str | Path | HasFolder | None = None, *, agent: int = 0, skill: st
     """
     if not isinstance(run, str | Path | None):
         run = run.folder
+    if run is not None and is_export(folder := named_run(run)):
+        if agent or not database:
+            raise RecipeError(
+                f"{folder}: an export holds one agent and no data; pass database=PATH_OR_URL, and no agent"
+            )
+        recipe, adapter = read_export(folder)
+        return Predictor(replace_database(recipe, str(database)), adapter, skill=skill)
     finished = FinishedRun(latest_run(symphony_folder() / "runs") if run is None else named_run(run))
     if not 0 <= agent < len(finished.agents):
         raise RecipeError(f"agent = {agent}: must be 0 to {len(finished.agents) - 1}")
+    if database:
+        recipe, adapter = (
+            replace_database(finished.recipe, str(database)),
+            finished.agents[agent].home / ADAPTER,
+        )
+        return Predictor(recipe, adapter, skill=skill, resources=finished.resources)
     return Predictor.from_run(finished, finished.agents[agent], skill)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial, reduce
 from pathlib import Path
 from typing import Any
@@ -26,7 +26,7 @@ from symphony_fl.config.layers import merged
 from symphony_fl.config.learning import CellsOptions
 from symphony_fl.config.option import ComponentOptions, Options
 from symphony_fl.config.options import Recipe
-from symphony_fl.config.paths import resolve_row_paths
+from symphony_fl.config.paths import resolve_row_paths, take_password
 from symphony_fl.config.recipe import LocalRecipeError, build_recipe, dump_yaml
 from symphony_fl.data.tables import DataError
 from symphony_fl.launch.feasible import check_needs_no_devices
@@ -91,6 +91,9 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
         The arguments, the data or the model cannot be used.
     """
     _check_length(request)
+    request = replace(
+        request, data=[take_password(one) if "://" in one else one for one in map(str, request.data)]
+    )
     start = read_start(request.start, on_devices=request.on_devices) if request.start else None
     source, plan, base, overrides = _read_request(request, start, report)
     defaults = choose_defaults(source, plan, base)
@@ -338,7 +341,11 @@ def _name_selfplay(overrides: list[str], source: Source) -> list[str]:
 
 def _name_skill(source: str) -> str:
     """Derive a skill name from a source's file name, with the prefix `data_` if it is taken or not an identifier."""
-    name = re.sub(r"[^a-z0-9]+", "_", Path(source).name.partition(".")[0].lower()).strip("_")[:24]
+    name = re.sub(
+        r"[^a-z0-9]+",
+        "_",
+        Path(source.partition("?")[0] if "://" in source else source).name.partition(".")[0].lower(),
+    ).strip("_")[:24]
     taken = name in ("mean", "own", "min", "local", "held_out", "clipped") or not isinstance(
         SKILLS.get(name), PromptAnswer | None
     )

@@ -1,11 +1,14 @@
-"""Questions about a user's SQLite database, answered by queries.
+"""Questions about a user's database, answered by queries.
 
 files.py      recognition of database files, and a consistent copy of one that is in use
+snapshots.py  SQLite copies of sheets.py (CSV and Excel) and of postgres.py; dialect.py: queries for PostgreSQL
+reading.py    excluded and secret columns; keys.py: foreign keys; tables.py: the parts of a schema
 schema.py     tables, kinds of columns, foreign keys and sampled rows; names.py: their names as words and as SQL
 linking.py    the tables, columns and cell values that a question's prompt shows
 queries.py    the structure of a generated query, and its SQL; shapes.py: random queries of each shape
 phrases.py    a generated query as an English question; generator.py: checked queries of an agent's tables
 scoring.py    comparison of a completion's result with the expected one
 questions.py  an owner's questions, with their SQL or their results
+answers.py    execution of an answer on the live data
 source.py     the kind; skill.py: its skill; results.py: a query's rows as text; selfplay/: its proposer
 """

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import os
 import sqlite3
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
+from symphony_fl.config.paths import is_postgres_url
 from symphony_fl.data.errors import DataError
+from symphony_fl.learning.executors.sql import Database
+from symphony_fl.learning.executors.sql_functions import define_collations, list_collations
 from symphony_fl.learning.skills.datasets.row_sets import Stamp, read_stamp
 from symphony_fl.storage.temporary import temporary_folder
 
@@ -18,9 +21,10 @@ _JOURNALS = ("-wal", "-journal")
 
 
 def is_database(source: str) -> bool:
-    """Return whether a path names an SQLite file, by its suffix or its first bytes."""
+    """Return whether a source is a PostgreSQL URL, or an SQLite file by its suffix or its first bytes."""
     path = Path(source).expanduser()
-    return not os.path.isdir(path) and (path.suffix.lower() in SUFFIXES or _read_magic(path) == _MAGIC)
+    is_sqlite = not os.path.isdir(path) and (path.suffix.lower() in SUFFIXES or _read_magic(path) == _MAGIC)
+    return is_sqlite or is_postgres_url(source)
 
 
 def stamp_database(path: Path) -> Stamp:
@@ -31,7 +35,8 @@ def stamp_database(path: Path) -> Stamp:
 def prepare_file(path: Path, stack: ExitStack) -> Path:
     """Return a file with all committed rows of a database: the file itself, or else a copy within `stack`.
 
-    The sandbox cannot take locks, so it would miss the rows that are still in a write-ahead log.
+    The sandbox cannot take locks, so it would miss the rows that are still in a write-ahead log. An index in
+    the order of an application's collation would miss rows too, and is rebuilt.
 
     Raises
     ------
@@ -45,11 +50,23 @@ def prepare_file(path: Path, stack: ExitStack) -> Path:
             f"{path}: not an SQLite database, or empty, encrypted or unreadable; "
             "load an SQL dump with: sqlite3 new.sqlite < dump.sql"
         )
-    if not _list_journals(path):
+    collations: set[str] = set()
+    with suppress(sqlite3.Error), closing(Database.from_file(path).connect()) as connection:
+        indexed = (
+            "SELECT sql FROM sqlite_master WHERE tbl_name IN "
+            "(SELECT tbl_name FROM sqlite_master WHERE type = 'index')"
+        )
+        collations = list_collations(" ".join(sql or "" for (sql,) in connection.execute(indexed)))
+    if not (_list_journals(path) or collations):
         return path
     fix = f"close the program that uses it, or copy it with: sqlite3 {path.name} '.backup copy.sqlite'"
     if path.stat().st_size > MAX_COPY_BYTES:
-        raise DataError(f"{path}: is in use, and larger than {MAX_COPY_BYTES >> 30} GB; {fix}")
+        cause = (
+            f"has indexes with the collation {min(collations)}; drop them in a copy"
+            if collations
+            else f"is in use; {fix}"
+        )
+        raise DataError(f"{path}: is larger than {MAX_COPY_BYTES >> 30} GB, and {cause}")
     copy = stack.enter_context(temporary_folder("symphony-db-")).path / path.name
     try:
         with (
@@ -59,6 +76,8 @@ def prepare_file(path: Path, stack: ExitStack) -> Path:
             source.execute("BEGIN")  # fails at a writer's lock, for which `backup` would wait forever
             source.execute("SELECT count(*) FROM sqlite_master")
             source.backup(target)
+            define_collations(target)
+            target.executescript("".join(f'REINDEX "{name}";' for name in collations))
     except sqlite3.Error as error:
         raise DataError(f"{path}: {error}; {fix}") from None
     return copy

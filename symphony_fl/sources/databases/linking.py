@@ -4,14 +4,17 @@
     Values: customers.city = 'São Paulo'
 
 A cell whose words occur in the question is listed in the database's own spelling, as in Lin et al., "Bridging
-Textual and Tabular Data for Cross-Domain Text-to-SQL Semantic Parsing", arXiv 2012.12627. A schema beyond
-`MAX_COLUMNS` is cut to the tables and columns that the question names, and to the keys that join them.
+Textual and Tabular Data for Cross-Domain Text-to-SQL Semantic Parsing", arXiv 2012.12627. A schema of up to
+`WHOLE_COLUMNS` is shown whole, so that all prompts share it as a prefix. A larger one is cut to the tables that the
+question points to, those that join them, and their neighbours.
+
+A single table, and any schema under `linking=words`, is cut to `MAX_COLUMNS`. Trained adapters depend on that form.
 """
 
 from __future__ import annotations
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from functools import lru_cache
@@ -40,9 +43,11 @@ from symphony_fl.sources.databases.schema import (
     is_nameable,
 )
 
-MAX_COLUMNS = 24  # in a prompt
+WHOLE_COLUMNS = 64
+LINKED_TABLES = 8  # that are chosen from a larger schema
+MAX_COLUMNS = 24
 MAX_VALUES = 8  # in a prompt
-MAX_TABLES = 3  # that are chosen for a prompt by the question's words
+MAX_TABLES = 3  # that are chosen under `linking=words`
 INDEXED_ROWS = 200_000  # leading rows of a table whose values are recognized in a question
 INDEXED_VALUES = 20_000  # per column
 MAX_QUESTION_WORDS = 200  # that are searched for values
@@ -52,6 +57,14 @@ _FUNCTION_WORDS = frozenset(
     "a all an and any are as at by did do does for from had has have how i in is it list many me name no not of on "
     "or s show than that the there to total was were what when where which who with".split()
 )
+_TOPICS = {  # words by which a question can mean a name that it does not hold
+    "$": "spend spending spent spender revenue sale sold sell selling paid pay payment earn earning income profit "
+    "price cost amount expensive cheap cheapest buy bought purchase order invoice fee salary",
+    "@": "customer client buyer shopper user",
+    "&": "employee staff worker",
+    "#": "product item goods article",
+    "^": "where live located location address city country",
+}
 
 
 def find_values(schema: Schema, tables: Iterable[Table], question: str) -> dict[Column, list[Cell]]:
@@ -84,7 +97,7 @@ def describe_tables(
 ) -> str:
     """Return the schema text for a question's prompt: tables with columns, join conditions, and cells that it names.
 
-    Beyond `MAX_COLUMNS`, only the tables and columns most relevant to the question are shown.
+    Of a large schema, only the tables and columns most relevant to the question are shown.
 
     Parameters
     ----------
@@ -93,8 +106,12 @@ def describe_tables(
     """
     tables = [schema.tables[name] for name in scope or schema.tables]
     stems = _stem_words(split_words(question))
-    if sum(len(table.columns) for table in tables) > MAX_COLUMNS:
+    is_auto, width = schema.reading.linking == "auto", sum(len(table.columns) for table in tables)
+    if is_auto and width > WHOLE_COLUMNS and not scope:
+        tables = _link_tables(schema, question, required)
+    elif not is_auto and width > MAX_COLUMNS:
         tables = _choose_tables(schema, tables, question, stems, required)
+    budget = WHOLE_COLUMNS if is_auto and len(tables) > 1 else MAX_COLUMNS
     values = find_values(schema, tables, question)
     names = {table.name for table in tables}
     links = [link for link in schema.links if {link.child, link.parent} <= names]
@@ -105,9 +122,11 @@ def describe_tables(
         """Return a sort key: required and join columns first, then by relevance, then by position in the table."""
         is_needed = column in required or (column.table, column.name) in keys
         score = _score_name(column.name, stems) + (column in values)
+        if budget > MAX_COLUMNS:
+            score += bool(_list_terms(column.name) & _list_terms(question)) / 2
         return not is_needed, -score, schema.tables[column.table].columns.index(column)
 
-    shown = set(sorted((column for table in tables for column in table.columns), key=rank)[:MAX_COLUMNS])
+    shown = set(sorted((column for table in tables for column in table.columns), key=rank)[:budget])
 
     parts = [
         f"{quote_name(table.name)}({', '.join(quote_name(column.name) for column in table.columns if column in shown)})"
@@ -121,6 +140,59 @@ def describe_tables(
     ]
     listed = "; ".join([*parts, *(link.to_sql() for link in links)])
     return f"{listed}\nValues: {', '.join(matches[:MAX_VALUES])}" if matches else listed
+
+
+def _link_tables(schema: Schema, question: str, required: Collection[Column]) -> list[Table]:
+    """Choose about `LINKED_TABLES` tables with their joins, each by the terms that it adds and its distance."""
+    chosen = list(dict.fromkeys(column.table for column in required))
+    names = list(schema.groups[chosen[0]] if chosen else schema.tables)
+    evidence = {name: _weigh_terms(schema, schema.tables[name], question) for name in (*names, *chosen)}
+    counts = Counter(term for weights in evidence.values() for term in weights)
+    while len(chosen) < LINKED_TABLES:
+        paths = nx.multi_source_dijkstra_path(schema.graph, chosen) if chosen else {}
+        covered = {
+            term: max((evidence[name].get(term, 0.0) for name in chosen), default=0.0) for term in counts
+        }
+        scores = {}
+        for name in (name for name in names if name not in chosen):
+            gains = {term: max(0.0, weight - covered[term]) for term, weight in evidence[name].items()}
+            score = sum(
+                gain / counts[term] ** 0.25 + evidence[name][term] / counts[term]
+                for term, gain in gains.items()
+            )
+            if name in paths:
+                bridges = sum(other in chosen for other in schema.graph[name])
+                scores[name] = (score + 0.05 + 0.1 * bridges) / (len(paths[name]) - 1) ** 0.5
+            elif not chosen or max(gains.values(), default=0.0) > (0.0 if schema.links else 1.0):
+                scores[name] = score
+        if not scores:
+            break
+        best = max(scores, key=scores.__getitem__)
+        chosen += paths[best][1:] if best in paths else [best]
+    return [table for table in schema.tables.values() if table.name in chosen]
+
+
+def _weigh_terms(schema: Schema, table: Table, question: str) -> dict[str, float]:
+    """Return how strongly each term of the question points to a table: by its name, a column's name, or a cell."""
+    asked, weights = _list_terms(question), dict[str, float]()
+    texts = [(table.name, 2.0), *((column.name, 1.0) for column in table.columns)]
+    values = find_values(schema, [table], question).values()
+    texts += [(cell, 1.0) for cells in values for cell in cells if isinstance(cell, str)]
+    for text, weight in texts:
+        terms = _list_terms(text)
+        for term in sorted(terms & asked):
+            weights[term] = max(weights.get(term, 0.0), weight * len(terms & asked) / len(terms))
+    return weights
+
+
+@lru_cache(maxsize=65536)
+def _list_terms(text: str) -> frozenset[str]:
+    """Return the topics of a name or a question, and the starts of its words, which `shipped` and `shipping` share."""
+    words = _stem_words(split_words(spell_name(text))[:MAX_QUESTION_WORDS]) - (
+        _FUNCTION_WORDS - {"name", "total"}
+    )
+    topics = [topic for topic, related in _TOPICS.items() if not words.isdisjoint(related.split())]
+    return frozenset([*topics, *(re.sub(r"(?<=...)(ing|ed|e)$", "", word)[:5] for word in words)])
 
 
 def _choose_tables(

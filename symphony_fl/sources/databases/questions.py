@@ -15,6 +15,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
+from symphony_fl.config.paths import take_password
 from symphony_fl.data.errors import DataError, RowError
 from symphony_fl.data.examples import load_examples
 from symphony_fl.data.names import find_column, list_names, select_names
@@ -23,8 +24,10 @@ from symphony_fl.data.values import to_text
 from symphony_fl.learning.executors.sql import parse
 from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, Stamp, read_stamp
+from symphony_fl.sources.databases.answers import run_query
 from symphony_fl.sources.databases.files import is_database
 from symphony_fl.sources.databases.linking import describe_tables
+from symphony_fl.sources.databases.reading import DEFAULT_READING, Reading
 from symphony_fl.sources.databases.schema import Schema, load_schema
 from symphony_fl.sources.databases.scoring import list_tables, matches_written_result, run_expected
 
@@ -65,25 +68,25 @@ def build_row_set(rows: Table, template: str, *, deduplicate: bool) -> RowSet:
     return RowSet(examples)
 
 
-def load_questions(source: RowSource, databases: Sequence[str]) -> RowSet:
+def load_questions(source: RowSource, databases: Sequence[str], reading: Reading = DEFAULT_READING) -> RowSet:
     """Read questions about one of `databases`, or about the database that a row names. Raises DataError."""
     if is_database(source.path):
         raise DataError(
             f"{source.path}: is a database; name a table of questions with their SQL or their results"
         )
-    schemas = tuple(map(load_schema, databases))
-    return _read_questions(source, read_stamp(source.path), schemas)
+    schemas = tuple(load_schema(database, reading) for database in databases)
+    return _read_questions(source, read_stamp(source.path), schemas, reading)
 
 
 @lru_cache(maxsize=16)
-def _read_questions(source: RowSource, _: Stamp, schemas: tuple[Schema, ...]) -> RowSet:
+def _read_questions(source: RowSource, _: Stamp, schemas: tuple[Schema, ...], reading: Reading) -> RowSet:
     """Read and check a file of questions, skipping unusable rows. The unused stamp only keys the cache."""
     table = read_table(source.path, split=source.split, config=source.config)
     columns = _choose_columns(table, source)
     folder = Path(source.path).expanduser().parent
 
     def convert(row: dict[str, Any]) -> dict[str, Any]:
-        return _convert_row({part: row.get(name) for part, name in columns.items()}, schemas, folder)
+        return _convert_row({part: row.get(name) for part, name in columns.items()}, schemas, folder, reading)
 
     converted = table.map_rows(convert)
     if unused := [name for name in table.column_names if name not in columns.values()]:
@@ -120,7 +123,9 @@ def _choose_columns(table: Table, source: RowSource) -> dict[str, str]:
     return columns
 
 
-def _convert_row(row: dict[str, Any], schemas: Sequence[Schema], folder: Path) -> dict[str, Any]:
+def _convert_row(
+    row: dict[str, Any], schemas: Sequence[Schema], folder: Path, reading: Reading
+) -> dict[str, Any]:
     """Return a question as `tables` (schema text), `question`, `sql`, `result` (JSON) and `database`.
 
     Its SQL is run as a check, and a database that it names is relative to `folder`. Raises RowError if it is unusable.
@@ -135,9 +140,12 @@ def _convert_row(row: dict[str, Any], schemas: Sequence[Schema], folder: Path) -
     if not sql and isinstance(result, str) and _IS_QUERY.match(result):
         sql, result = result.strip(), None
     sql, rows = _join_lines(sql), [] if sql else _read_result(result)
-    if name := _read_text(row, "database"):
+    if "://" in (name := _read_text(row, "database")):
+        if not (schemas := [schema for schema in schemas if schema.source == take_password(name)]):
+            raise RowError("its database is a URL that the run does not train on; correct or remove it")
+    elif name:
         try:
-            schemas = [load_schema(folder / Path(name).expanduser())]
+            schemas = [load_schema(folder / Path(name).expanduser(), reading)]
         except DataError as error:
             raise RowError(str(error)) from None
     schema, scope = _choose_database(schemas, _read_tables(row.get("table"), schemas), sql)
@@ -212,7 +220,9 @@ def _check_query(schema: Schema, sql: str, scope: Sequence[str], result: Any) ->
         raise RowError(f"its SQL reads {list_names(others)}; add that to the column 'table'")
     if result not in (None, "", [], "[]"):
         with suppress(SqlError):  # a slow query
-            if not matches_written_result(list(map(tuple, _read_result(result))), run_expected(schema, sql)):
+            if not matches_written_result(
+                list(map(tuple, _read_result(result))), run_query(schema, sql).rows
+            ):
                 raise RowError("its SQL does not return its result; correct or remove one of them")
 
 
@@ -248,6 +258,4 @@ def _choose_database(schemas: Sequence[Schema], names: Sequence[str], sql: str) 
             if error.reason != "time":  # a busy machine must load the same questions
                 continue
         return schema, [table.name for table in map(schema.find_table, names) if table]
-    if "user-defined function" in problem:  # the sandbox's date functions
-        problem = "it depends on the current time; write the date out"
     raise RowError(f"its SQL fails: {problem}")

@@ -8,24 +8,26 @@ from symphony_fl.errors import printable
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.learning.skills.sql.text2sql import extract_query
+from symphony_fl.sources.databases.answers import run_query
 from symphony_fl.sources.databases.schema import Schema
-from symphony_fl.sources.databases.scoring import LIMITS, selects_constant
+from symphony_fl.sources.databases.scoring import selects_constant
 
 SHOWN_ROWS = 20
 MAX_CELL_CHARS, MAX_ROW_CHARS = 60, 150
 
 
 def describe_result(schema: Schema, completion: str) -> str:
-    """Run the SQL in a completion in the sandbox, and return its first rows and row count as text, or the failure."""
+    """Run the SQL in a completion, and return its first rows and row count as text, or the failure."""
     try:
-        with schema.open() as database:
-            rows = database.query(extract_query(completion), LIMITS)
+        sql, _, rows = run_query(schema, extract_query(completion))
     except SqlError as error:
         return f"(the query failed: {printable(error.detail)})"
     lines = [printable(" | ".join(map(_format_cell, row)), MAX_ROW_CHARS) for row in rows[:SHOWN_ROWS]]
     with suppress(SqlError):  # SQLite runs some queries that the parser rejects
         if selects_constant(schema, extract_query(completion)):
             lines.append("(warning: the query selects a constant or an unknown name instead of a column)")
+    if sql != extract_query(completion) and not isinstance(schema.source, str):
+        lines.append(f"(run as: {printable(sql)})")
     shown = f"first {SHOWN_ROWS} of " if len(rows) > SHOWN_ROWS else ""
     return "\n".join([*lines, f"({shown}{len(rows):,} row{'' if len(rows) == 1 else 's'})"])
 

@@ -12,21 +12,31 @@ import sqlite3
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing
-from dataclasses import dataclass, field
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
 from functools import cached_property
 from pathlib import Path
-from typing import Literal
 
 import networkx as nx
 
+from symphony_fl.config.paths import is_postgres_url, take_password
 from symphony_fl.data.errors import DataError
 from symphony_fl.data.names import list_names
 from symphony_fl.learning.executors.sql import Database
-from symphony_fl.learning.executors.sql_functions import Cell
-from symphony_fl.learning.executors.sql_guard import COLUMNS, SqlError, SqlLimits
+from symphony_fl.learning.executors.sql_catalogue import Entry, read_entry
+from symphony_fl.learning.executors.sql_functions import Cell, list_collations
+from symphony_fl.learning.executors.sql_guard import COLUMNS, Row, SqlError, SqlLimits
+from symphony_fl.learning.executors.sql_process import File
 from symphony_fl.learning.skills.datasets.row_sets import Stamp
 from symphony_fl.sources.databases.files import prepare_file, stamp_database
-from symphony_fl.sources.databases.names import make_singular, quote_name, spell_name
+from symphony_fl.sources.databases.keys import infer_keys, infer_links, list_declared_links
+from symphony_fl.sources.databases.names import quote_name, spell_name
+from symphony_fl.sources.databases.reading import DEFAULT_READING, Reading
+from symphony_fl.sources.databases.snapshots import MANIFEST, locate_database, read_manifest
+from symphony_fl.sources.databases.tables import Column as Column
+from symphony_fl.sources.databases.tables import Kind as Kind
+from symphony_fl.sources.databases.tables import Link as Link
+from symphony_fl.sources.databases.tables import Table as Table
 
 MAX_TABLES = 5000
 PRACTICE_ROWS = 10_000  # leading rows of a table on which generated questions are answered
@@ -34,73 +44,36 @@ SAMPLED_ROWS = 200
 MAX_VALUE_CHARS = 60  # of a cell that a question can name
 READ_LIMITS = SqlLimits(seconds=20.0, query_chars=100_000, rows=100_000, result_bytes=16_000_000)
 
-Kind = Literal["key", "number", "year", "date", "flag", "text", "other"]
-"""A `flag` holds 0 and 1 for no and yes. Generated queries avoid `other` columns: empty, long, binary or secret."""
-
 _DATE = re.compile(r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d.*)?")
 _NUMBER = re.compile(r"-?(?:0|[1-9]\d*)(?:\.\d+)?")
-_KEY_WORDS = ("id", "key", "code", "no", "name")
-_SECRET = re.compile(r"\b(passwo?r?d|pwd|secret|token|salt|(api|access|private|session) key|session data)\b")
+_TIME_NAME = re.compile(
+    r".*(\b(at|on|ts|epoch|created|updated|modified|expires|login|seen)|time|date|stamp)\b.*"
+)
+_STAR = re.compile(r"\*\s*(,|from\b)")
 _BOOKKEEPING = re.compile(
     r"django_.*|_?(schema|prisma|knex)_migrations|ar_internal_metadata|alembic_version|flyway_schema_history"
     r"|android_metadata|room_master_table|__EFMigrationsHistory"
 )
 _FLAG = re.compile(r"(is|has|can) .*|.*(ed|active|able)")
 _CACHED = 256
-_loaded: dict[Path, tuple[Stamp, Schema, ExitStack]] = {}
-
-
-@dataclass(frozen=True)
-class Column:
-    """A column, and its values in the sampled rows. A value that no question can name is an empty text."""
-
-    table: str
-    name: str
-    kind: Kind = field(compare=False)
-    cells: tuple[Cell, ...] = field(compare=False, repr=False)
-
-    @property
-    def has_times(self) -> bool:
-        """Whether it holds dates with a time of day."""
-        return self.kind == "date" and any(len(str(cell)) > len("2024-01-31") for cell in self.cells)
-
-
-@dataclass(frozen=True)
-class Table:
-    """A table or a view. `size` is its number of rows, counted up to one more than `PRACTICE_ROWS`."""
-
-    name: str
-    columns: tuple[Column, ...]
-    size: int
-
-
-@dataclass(frozen=True)
-class Link:
-    """A foreign key: the `columns` of `child` refer to the `targets` of `parent`."""
-
-    child: str
-    columns: tuple[str, ...]
-    parent: str
-    targets: tuple[str, ...]
-
-    def to_sql(self) -> str:
-        """Return the join condition."""
-        child, parent = quote_name(self.child), quote_name(self.parent)
-        pairs = zip(self.columns, self.targets, strict=True)
-        return " AND ".join(
-            f"{child}.{quote_name(source)} = {parent}.{quote_name(other)}" for source, other in pairs
-        )
+_loaded: dict[tuple[Path | str, Reading], tuple[Stamp, Schema, ExitStack]] = {}
 
 
 @dataclass(frozen=True, eq=False)
 class Schema:
-    """A database. `source` is the user's file, and `file` the one that is queried."""
+    """A database. `source` is the user's path or URL, and `file` the SQLite file that is queried.
 
-    source: Path
+    No query can read the `excluded` columns, and no answer the `secrets`. Both have the form of `SqlLimits.hidden`.
+    """
+
+    source: Path | str
     file: Path
     tables: dict[str, Table]
     links: tuple[Link, ...]
     notes: tuple[str, ...]
+    reading: Reading = DEFAULT_READING
+    excluded: tuple[str, ...] = ()
+    secrets: tuple[str, ...] = ()
 
     @cached_property
     def graph(self) -> nx.Graph:
@@ -118,20 +91,41 @@ class Schema:
         return {name: group for group in groups for name in group}
 
     def open(self) -> Database:
-        """Open the database in the sandbox."""
-        return Database.from_file(self.file)
+        """Open the database in the sandbox, for queries that are run as `rewrite` returns them."""
+        return _Rewriting(self)
+
+    def needs_stored_form(self, sql: str) -> bool:
+        """Return whether a query handles a column's blanks or Unix times itself."""
+        columns = (column for table in self.tables.values() for column in table.columns)
+        return any(column.conversion and not column.is_converted_in(sql) for column in columns)
 
     def limit_rows(self, sql: str) -> str:
         """Rewrite a query to read only the first `PRACTICE_ROWS` rows of each table, so that its cost is bounded."""
-        text, limits = sql.lower().replace('""', '"'), []
-        for table in self.tables.values():
-            if table.size > PRACTICE_ROWS and table.name.lower() in text:
-                named = [quote_name(one.name) for one in table.columns if one.name.lower() in text]
-                columns = "*" if len(table.columns) <= COLUMNS else ", ".join(named) or "1"
-                name = quote_name(table.name)
-                limits.append(f"{name} AS (SELECT {columns} FROM main.{name} LIMIT {PRACTICE_ROWS})")
-        inner = f"SELECT * FROM ({sql.rstrip('; ')})" if text.lstrip().startswith("with") else sql
-        return f"WITH {', '.join(limits)} {inner}" if limits else sql
+        return self.rewrite(sql, self.excluded, is_limited=True)
+
+    def rewrite(self, sql: str, hidden: Sequence[str], *, is_limited: bool = False) -> str:
+        """Return a query with a WITH clause, if it needs one to convert columns or to keep `hidden` ones out of `*`."""
+        text, clauses = sql.lower().replace('""', '"'), []
+        has_star = _STAR.search(text)
+        for table in (table for table in self.tables.values() if table.name.lower() in text):
+            name, prefix = quote_name(table.name), f"{table.name.lower()}."
+            reads_all = (has_star or "natural" in text) and len(table.columns) <= COLUMNS
+            columns = [one for one in table.columns if reads_all or one.name.lower() in text]
+            outputs = [
+                f"{one.conversion} AS " * one.is_converted_in(sql) + quote_name(one.name)
+                for one in columns
+                if prefix + one.name.lower() not in hidden
+            ]
+            limit = f" LIMIT {PRACTICE_ROWS}" * (is_limited and table.size > PRACTICE_ROWS)
+            hides = has_star and any(one.startswith(prefix) for one in hidden)
+            if f" FROM main.{name}" not in sql and (
+                limit or hides or any(one.is_converted_in(sql) for one in columns)
+            ):
+                clauses.append(f"{name} AS (SELECT {', '.join(outputs) or 1} FROM main.{name}{limit})")
+        if not clauses:
+            return sql
+        start = re.match(r"\s*with\s+(recursive\s)?", sql, re.IGNORECASE)
+        return f"WITH {', '.join(clauses)}{f', {sql[start.end() :]}' if start else f' {sql}'}"
 
     def find_table(self, name: str) -> Table | None:
         """Return the table with this name in any letter case, as SQLite does."""
@@ -140,25 +134,34 @@ class Schema:
         )
 
 
-@dataclass(frozen=True)
-class _Entry:
-    """A table as the catalogue describes it."""
+class _Rewriting(Database):
+    """A schema's database. Its clock stands at the start of the day, so that two queries see the same time."""
 
-    columns: list[str]
-    primary: list[str]
-    foreign: list[tuple[str, list[str], list[str | None]]]  # parent, own columns, the parent's columns
+    def __init__(self, schema: Schema) -> None:
+        super().__init__(File.at(schema.file))
+        self._schema = schema
+
+    def _query(self, sql: str, limits: SqlLimits, backwards: bool) -> list[Row]:
+        limits = replace(limits, now=limits.now or read_day(), hidden=self._schema.excluded)
+        return super()._query(self._schema.rewrite(sql, limits.hidden), limits, backwards)
 
 
-def load_schema(source: str | Path) -> Schema:
-    """Return a database's tables, foreign keys and sampled rows, cached until the file changes. Raises DataError."""
-    path = Path(source).expanduser()
+def read_day() -> str:
+    """Return today's date in UTC."""
+    return str(datetime.now(UTC).date())
+
+
+def load_schema(source: str | Path, reading: Reading = DEFAULT_READING) -> Schema:
+    """Return the schema of an SQLite file, sheets or a server, cached until its file changes. Raises DataError."""
+    source = take_password(str(source)) if is_postgres_url(str(source)) else Path(source).expanduser()
+    path, key = locate_database(source, reading), (source, reading)
     stamp = stamp_database(path)
-    if path not in _loaded or _loaded[path][0] != stamp:
-        if path in _loaded or len(_loaded) == _CACHED:
-            _loaded.pop(path if path in _loaded else next(iter(_loaded)))[2].close()
+    if key not in _loaded or _loaded[key][0] != stamp:
+        if key in _loaded or len(_loaded) == _CACHED:
+            _loaded.pop(key if key in _loaded else next(iter(_loaded)))[2].close()
         with ExitStack() as stack:
-            _loaded[path] = stamp, _read_schema(path, prepare_file(path, stack)), stack.pop_all()
-    return _loaded[path][1]
+            _loaded[key] = stamp, _read_schema(source, prepare_file(path, stack), reading), stack.pop_all()
+    return _loaded[key][1]
 
 
 @atexit.register
@@ -168,110 +171,146 @@ def _remove_copies() -> None:
         _loaded.popitem()[1][2].close()
 
 
-def _read_schema(source: Path, file: Path) -> Schema:
+def _read_schema(source: Path | str, file: Path, reading: Reading) -> Schema:
     """Read the tables and the declared and inferred foreign keys of `file`, which is `source` or a copy of it.
 
     Unreadable tables are left out with a note. Raises DataError if none remains or the file is corrupt.
     """
     skipped: dict[str, list[str]] = defaultdict(list)
     try:
-        with closing(
-            sqlite3.connect(f"{file.resolve().as_uri()}?mode=ro&immutable=1", uri=True)
-        ) as connection:
-            entries = dict(_read_catalogue(connection, skipped))
+        with closing(Database.from_file(file).connect()) as connection:
+            entries = dict(_read_catalogue(connection, skipped, reading))
     except (sqlite3.Error, DataError) as error:
         fix = "; repair it with the .recover command of sqlite3" if isinstance(error, sqlite3.Error) else ""
         raise DataError(f"{source}: {error}{fix}") from None
     tables: dict[str, Table] = {}
+    names = [(table, column) for table, entry in entries.items() for column in ("", *entry.columns)]
+    excluded = tuple(".".join(pair).lower() for pair in names if reading.excludes(*pair))
+    secrets = tuple(".".join(pair).lower() for pair in names if reading.is_secret(*pair))
+    limits = replace(READ_LIMITS, hidden=excluded)
+    if reading.linking == "auto":
+        limits = replace(limits, now=read_day(), hidden=excluded + secrets)
     with Database.from_file(file) as database:
         for name, entry in entries.items():
             try:
-                tables[name] = _read_table(database, name, entry)
+                if columns := [one for one in entry.columns if not reading.excludes(name, one)]:
+                    tables[name] = _read_table(
+                        database, name, replace(entry, columns=columns), reading, limits
+                    )
             except SqlError as error:
                 skipped[error.detail].append(name)
     notes = [f"Left out ({reason}): {list_names(names, 5)}" for reason, names in skipped.items()]
+    notes += read_manifest(file).get("notes", [])
+    if excluded:
+        notes.append(f"Excluded: {list_names([name for name in excluded if not name.endswith('.')], 5)}")
     if not tables:
         raise DataError(". ".join([f"{source}: has no readable table", *notes]))
-    declared = list(_list_declared_links(tables, entries))
-    inferred = list(_infer_links(tables, declared))
+    declared = list(list_declared_links(tables, entries))
+    inferred = list(infer_links(tables, declared))
     if inferred:
         notes.append(
             f"Foreign keys inferred from names: {list_names([link.to_sql() for link in inferred], 5)}"
         )
-    return Schema(source, file, tables, (*declared, *inferred), (*notes, *_describe_limits(tables)))
+    links = (*declared, *inferred)
+    if reading.linking == "auto" and (inferred := list(infer_keys(Database.from_file(file), tables, links))):
+        notes.append(
+            f"Foreign keys inferred from values: {list_names([link.to_sql() for link in inferred], 5)}"
+        )
+        links += tuple(inferred)
+    notes += _describe_limits(tables, reading)
+    return Schema(
+        source, file, tables, links, tuple(notes), reading, (*excluded, f"{MANIFEST}.json"), secrets
+    )
 
 
 def _read_catalogue(
-    connection: sqlite3.Connection, skipped: dict[str, list[str]]
-) -> Iterator[tuple[str, _Entry]]:
+    connection: sqlite3.Connection, skipped: dict[str, list[str]], reading: Reading
+) -> Iterator[tuple[str, Entry]]:
     """Yield each table's or view's name and definition. Raises DataError beyond `MAX_TABLES`.
 
     Virtual, bookkeeping and unreadable tables are instead recorded in `skipped`, by reason.
     """
     listed = connection.execute(
-        "SELECT name, sql LIKE 'CREATE VIRTUAL%' FROM sqlite_master "
+        "SELECT name, sql, sql LIKE 'CREATE VIRTUAL%' FROM sqlite_master "
         r"WHERE type IN ('table', 'view') AND name NOT LIKE 'sqlite\_%' ESCAPE '\'"
     ).fetchall()
     if len(listed) > MAX_TABLES:
         raise DataError(f"has {len(listed):,} tables and views; copy at most {MAX_TABLES:,} to a new file")
     shadows = {name for _, name, kind, *_ in connection.execute("PRAGMA table_list") if kind == "shadow"}
-    for name, is_virtual in listed:
+    for name, sql, is_virtual in listed:
         if is_virtual:
             skipped["virtual tables"].append(name)
         elif _BOOKKEEPING.fullmatch(name):
             skipped["bookkeeping of a framework"].append(name)
-        elif name not in shadows:
+        elif reading.linking == "words" and (
+            list_collations(sql) or re.match(r"(?is)CREATE VIEW.*(json_\w+\(|->)", sql)
+        ):
+            skipped["needs tasks.rows.linking=auto"].append(name)
+        elif name not in (*shadows, MANIFEST):
             try:
-                yield name, _read_entry(connection, name)
+                yield name, read_entry(connection, name)
             except (
                 sqlite3.OperationalError
             ) as error:  # a view of a dropped table, or of an application's function
                 skipped[str(error)].append(name)
 
 
-def _read_entry(connection: sqlite3.Connection, name: str) -> _Entry:
-    """Read a table's column names, primary key and foreign keys from SQLite's catalogue."""
-    columns = connection.execute("SELECT name, pk FROM pragma_table_xinfo(?)", [name]).fetchall()
-    keys: dict[int, tuple[str, list[str], list[str | None]]] = {}
-    listed = 'SELECT id, "table", "from", "to" FROM pragma_foreign_key_list(?) ORDER BY id DESC, seq'
-    for key, parent, source, target in connection.execute(listed, [name]):
-        _, owns, targets = keys.setdefault(key, (parent, [], []))
-        owns.append(source)
-        targets.append(target)
-    primary = [column for column, position in sorted(columns, key=lambda pair: pair[1]) if position]
-    return _Entry([column for column, _ in columns], primary, list(keys.values()))
-
-
-def _read_table(database: Database, name: str, entry: _Entry) -> Table:
+def _read_table(database: Database, name: str, entry: Entry, reading: Reading, limits: SqlLimits) -> Table:
     """Return a table with its capped row count and each column's kind and sampled cells. Raises SqlError.
 
     Takes as many queries as the sandbox's limit on columns requires.
     """
     rows = f"SELECT 1 FROM {quote_name(name)} LIMIT {PRACTICE_ROWS + 1}"
-    size = int(database.query(f"SELECT count(*) FROM ({rows})", READ_LIMITS)[0][0] or 0)
+    size = int(database.query(f"SELECT count(*) FROM ({rows})", limits)[0][0] or 0)
     keys = {*entry.primary, *(column for _, columns, _ in entry.foreign for column in columns)}
     columns: list[Column] = []
     for start in range(0, len(entry.columns), COLUMNS // 2):
         names = entry.columns[start : start + COLUMNS // 2]
-        for column, sample in zip(names, _sample_columns(database, name, size, names), strict=True):
+        read = ["''" if reading.is_secret(name, one) else quote_name(one) for one in names]
+        for column, sample in zip(names, _sample_columns(database, name, size, read, limits), strict=True):
+            conversion = ""
+            if reading.linking == "auto" and (
+                conversion := _choose_conversion(database, name, column, sample, limits)
+            ):
+                (sample,) = _sample_columns(database, name, size, [conversion], limits)
             cells = tuple(cell if cell is None or is_nameable(cell) else "" for cell in sample)
-            columns.append(Column(name, column, _infer_kind(column, cells, column in keys), cells))
-    return Table(name, tuple(columns), size)
+            columns.append(
+                Column(name, column, _infer_kind(column, cells, column in keys), cells, conversion)
+            )
+    return Table(name, tuple(columns), size, tuple(entry.primary))
+
+
+def _choose_conversion(
+    database: Database, table: str, column: str, sample: list[Cell], limits: SqlLimits
+) -> str:
+    """Return the SQL that reads Unix times as dates, or blanks among numbers or dates as NULL, if needed."""
+    name, values = quote_name(column), [cell for cell in sample if cell is not None and str(cell).strip()]
+    numbers = [cell for cell in values if isinstance(cell, int | float)]
+    if not values or not (numbers == values or all(_DATE.fullmatch(str(cell)) for cell in values)):
+        return ""
+    for unit in (1, 1000) if any(numbers) and _TIME_NAME.fullmatch(spell_name(column)) else ():
+        if all(3e8 < number / unit < 4.2e9 for number in numbers if number):  # 1979 to 2103
+            return f"datetime(nullif({name} / {unit}, 0), 'unixepoch')"
+    leading = f"SELECT {name} FROM {quote_name(table)} LIMIT {PRACTICE_ROWS}"
+    if len(values) + sample.count(None) == len(sample) and (
+        len(sample) < SAMPLED_ROWS // 2
+        or not database.query(f"SELECT 1 FROM ({leading}) WHERE trim({name}) = '' LIMIT 1", limits)
+    ):
+        return ""
+    return f"CAST(iif(length(trim({name})), {name}, NULL) AS {'NUMERIC' if numbers else 'TEXT'})"
 
 
 def _sample_columns(
-    database: Database, table: str, size: int, columns: Sequence[str], *, blank: bool = False
+    database: Database, table: str, size: int, columns: Sequence[str], limits: SqlLimits
 ) -> list[list[Cell]]:
     """Return each column's cells in the same sample of about `SAMPLED_ROWS` of the table's `size` rows.
 
-    Secrets, blobs and cells beyond the sandbox's limit are empty strings; with `blank`, all are.
+    `columns` are SQL expressions. Blobs and cells beyond the sandbox's limit are empty strings.
     """
     cells = ", ".join(
-        "''"
-        if blank or _SECRET.search(spell_name(column))
-        else f"CASE typeof({name}) WHEN 'blob' THEN '' WHEN 'text' THEN substr({name}, 1, {MAX_VALUE_CHARS + 1}) "
+        f"CASE typeof({name}) WHEN 'blob' THEN '' WHEN 'text' THEN substr({name}, 1, {MAX_VALUE_CHARS + 1}) "
         f"ELSE {name} END"
-        for column, name in zip(columns, map(quote_name, columns), strict=True)
+        for name in columns
     )
     numbered = (
         f"SELECT row_number() OVER () AS _position, {cells} FROM {quote_name(table)} LIMIT {PRACTICE_ROWS}"
@@ -280,12 +319,12 @@ def _sample_columns(
         f"_position * 2654435761 % 4294967296 < {2**32 * SAMPLED_ROWS // max(size, 1)}"  # Knuth's hash
     )
     try:
-        rows = database.query(f"SELECT * FROM ({numbered}) WHERE {is_sampled}", READ_LIMITS)
+        rows = database.query(f"SELECT * FROM ({numbered}) WHERE {is_sampled}", limits)
     except SqlError as error:
-        if error.reason != "too_large" or blank:
+        if error.reason != "too_large" or columns == ["''"]:
             raise
-        is_last = len(columns) == 1
-        return [_sample_columns(database, table, size, [column], blank=is_last)[0] for column in columns]
+        parts = columns if len(columns) > 1 else ["''"]
+        return [_sample_columns(database, table, size, [part], limits)[0] for part in parts]
     return [[row[1 + index] for row in rows] for index in range(len(columns))]
 
 
@@ -317,45 +356,17 @@ def _infer_kind(name: str, cells: Sequence[Cell], is_key: bool) -> Kind:
     return "date" if all(isinstance(cell, str) and _DATE.fullmatch(cell) for cell in present) else "text"
 
 
-def _list_declared_links(tables: dict[str, Table], entries: dict[str, _Entry]) -> Iterator[Link]:
-    """Yield the declared foreign keys between readable tables, except self-references and unresolvable ones."""
-    spellings = {name.lower(): name for name in tables}
-    for child in tables:
-        for written, columns, targets in entries[child].foreign:
-            parent = spellings.get(written.lower())
-            if parent is None or parent == child:
-                continue
-            names = {name.lower(): name for name in entries[parent].columns}
-            resolved = [names.get(name.lower(), "") for name in targets if name] or entries[parent].primary
-            if len(resolved) == len(columns) and all(resolved):
-                yield Link(child, tuple(columns), parent, tuple(resolved))
-
-
-def _infer_links(tables: dict[str, Table], declared: Sequence[Link]) -> Iterator[Link]:
-    """Yield links from columns such as `customer_id` to the unique `id` or `customer_id` of a table `customers`.
-
-    Pairs of tables that a `declared` key links are skipped.
-    """
-    targets: dict[str, Column] = {}
-    for table in tables.values():
-        noun = make_singular(spell_name(table.name))
-        for column in table.columns:
-            word = spell_name(column.name).removeprefix(f"{noun} ")
-            if word in _KEY_WORDS and column.cells and len(set(column.cells)) == len(column.cells):
-                targets.setdefault(f"{noun} {word}", column)
-    linked = {frozenset((link.child, link.parent)) for link in declared}
-    for table in tables.values():
-        for column in table.columns:
-            target = targets.get(spell_name(column.name))
-            if target and target.table != table.name and frozenset((table.name, target.table)) not in linked:
-                yield Link(table.name, (column.name,), target.table, (target.name,))
-
-
-def _describe_limits(tables: dict[str, Table]) -> Iterator[str]:
-    """Yield notes about secret columns, empty tables and numbers stored as text, which restrict generated questions."""
+def _describe_limits(tables: dict[str, Table], reading: Reading) -> Iterator[str]:
+    """Yield notes about secret and converted columns, empty tables, and numbers that are stored as text."""
     columns = [column for table in tables.values() for column in table.columns]
-    if secret := [f"{one.table}.{one.name}" for one in columns if _SECRET.search(spell_name(one.name))]:
-        yield f"No questions are generated about columns that look secret: {list_names(secret, 5)}"
+    if secret := [f"{one.table}.{one.name}" for one in columns if reading.is_secret(one.table, one.name)]:
+        yield f"Columns that look secret are hidden (see tasks.rows.reveal): {list_names(secret, 5)}"
+    for start, note in (
+        ("CAST", "Blank cells are read as NULL"),
+        ("datetime", "Unix times are read as dates in UTC"),
+    ):
+        if converted := [f"{one.table}.{one.name}" for one in columns if one.conversion.startswith(start)]:
+            yield f"{note}: {list_names(converted, 5)}"
     if empty := [table.name for table in tables.values() if not table.size]:
         yield f"No questions are generated about empty tables: {list_names(empty, 5)}"
     numerals = [

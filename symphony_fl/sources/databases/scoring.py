@@ -1,10 +1,7 @@
 """Comparison of a completion's query with the expected result, without credit for a result that is right by luck.
 
-Small tables and results such as 1 make luck common. So besides the same result, a query must select data instead of
-constants, and use the question's values:
-
-- If the expected query is known: each of its values that the question names. If it counts, the query must aggregate.
-- If only the result is known: at least one value of the question, if that names a cell or a number.
+If the expected query is known, both must also agree on variants of the data (learning/skills/sql/reward.py). If only
+its result is known, a query must select data instead of constants, and use a cell or number that the question names.
 """
 
 from __future__ import annotations
@@ -12,17 +9,19 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any
 
-from symphony_fl.learning.executors.sql import is_ordered, parse, same_result
+from symphony_fl.learning.executors.sql import canonicalize_rows, parse, same_result
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.executors.sql_guard import Row, SqlError
+from symphony_fl.learning.skills.sql.reward import agrees, agrees_on_variants, fits
 from symphony_fl.learning.skills.sql.text2sql import GOLD_LIMITS
+from symphony_fl.sources.databases.answers import run_query
 from symphony_fl.sources.databases.linking import find_values
 from symphony_fl.sources.databases.names import Words, contains_words, spell_cell, split_words
-from symphony_fl.sources.databases.schema import Schema, Table
+from symphony_fl.sources.databases.schema import Schema, Table, read_day
 
 LIMITS = GOLD_LIMITS  # also of completions, which read the same large tables
 _UNITS = "$€£¥₹% \u00a0\u202f"
@@ -51,27 +50,39 @@ class Expected:
 
 
 def score_query(expected: Expected, query: str) -> float:
-    """Return 1 if a query is the expected SQL, or runs, gives the expected result and is not `is_lucky`; else 0."""
+    """Return 1 if a query gives the expected result, and not by coincidence; else 0."""
     if query == expected.sql:
         return float(bool(query))
     try:
-        return float(has_expected_result(expected, query) and not is_lucky(expected, query))
+        if not has_expected_result(expected, query):
+            return 0.0
+        if not expected.sql or expected.schema.needs_stored_form(f"{expected.sql} {query}"):
+            return float(not is_lucky(expected, query))
+        return float(_is_equivalent(expected.schema, expected.sql, query))
     except SqlError:
         return 0.0
 
 
+@lru_cache(maxsize=256)
+def _is_equivalent(schema: Schema, gold: str, query: str) -> bool:
+    """Return whether two queries agree on variants of the data. A group of completions often repeats a query."""
+    keys = [(link.child, link.columns, link.parent, link.targets) for link in schema.links]
+    with schema.open() as database:
+        return agrees_on_variants(database, gold, query, replace(LIMITS, now=read_day()), keys)
+
+
 def has_expected_result(expected: Expected, query: str) -> bool:
     """Return whether a query gives the expected result: plain execution accuracy. Raises SqlError if it fails."""
-    with expected.schema.open() as database:
-        rows = database.query(expected.prepare(query), LIMITS)
     if not expected.sql:
-        return matches_written_result(expected.result, rows)
+        return matches_written_result(expected.result, run_query(expected.schema, query).rows)
+    gold = expected.prepare(expected.sql)
     try:
-        gold = run_expected(expected.schema, expected.prepare(expected.sql))
-        return same_result(gold, rows, is_ordered(expected.sql))
+        rows = run_expected(expected.schema, gold, read_day())
     except SqlError as error:
         logger.warning("cannot score a task, because its own query failed: %s", error)
         return False
+    with expected.schema.open() as database:
+        return agrees(database, gold, rows, expected.prepare(query), LIMITS)
 
 
 def matches_written_result(written: Sequence[Row], rows: Sequence[Row]) -> bool:
@@ -109,7 +120,10 @@ def _matches_reading(written: Sequence[Row], rows: Sequence[Row]) -> bool:
         for row in rows
     ]
     flat = [(cell,) for cell in actual[0]] if len(actual) == 1 else actual
-    return same_result(expected, actual, ordered=False) or same_result(expected, flat, ordered=False)
+    is_table = len(expected) == len(actual) and len(set(map(len, expected))) == 1
+    return (is_table and fits([canonicalize_rows(expected)], canonicalize_rows(actual))) or same_result(
+        expected, flat, ordered=False
+    )
 
 
 def is_lucky(expected: Expected, query: str) -> bool:
@@ -157,10 +171,10 @@ def list_tables(schema: Schema, tree: Any) -> list[Table]:
 
 
 @lru_cache(maxsize=64)
-def run_expected(schema: Schema, sql: str) -> list[Row]:
+def run_expected(schema: Schema, sql: str, now: str = "") -> list[Row]:
     """Return the result of an expected query, which a group of completions shares. Raises SqlError."""
     with schema.open() as database:
-        return database.query(sql, LIMITS)
+        return database.query(sql, replace(LIMITS, now=now))
 
 
 def selects_constant(schema: Schema, query: str) -> bool:

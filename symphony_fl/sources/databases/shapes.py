@@ -179,6 +179,10 @@ def _draw_join(builder: QueryBuilder) -> Query:
     """Draw a lookup, count or aggregate that is filtered or grouped by a column of a joined table."""
     joins, other = builder.draw_path()
     kind = choose(builder.rng, ["lookup", "lookup", "count", "aggregate", "group"])
+    if (
+        len(joins) == 2 and joins[0].parent == joins[1].parent
+    ):  # two children of a table multiply each other's rows
+        raise NoQuery
     if kind == "lookup":
         query = Query(builder.table.name, (builder.take_output(),))
     elif joins[0].parent == builder.table.name:  # the join would repeat the rows that are counted or summed

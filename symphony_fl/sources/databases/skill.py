@@ -19,16 +19,20 @@ from symphony_fl.data.examples import Example
 from symphony_fl.data.tables import Table
 from symphony_fl.data.templates import parse_template
 from symphony_fl.learning.skills.base import SkillError, Task, check_difficulty, is_reserved
-from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer
+from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer, QueryResult
 from symphony_fl.learning.skills.datasets.row_sets import Partition, RowSet, RowSource, split_rows
 from symphony_fl.learning.skills.sql.text2sql import extract_query
+from symphony_fl.sources.databases.answers import run_query
+from symphony_fl.sources.databases.files import stamp_database
 from symphony_fl.sources.databases.generator import Draft, Generator, divide_database
 from symphony_fl.sources.databases.linking import describe_tables
 from symphony_fl.sources.databases.questions import build_row_set, load_questions
+from symphony_fl.sources.databases.reading import DEFAULT_READING, Reading
 from symphony_fl.sources.databases.results import describe_result
 from symphony_fl.sources.databases.schema import Schema, load_schema
 from symphony_fl.sources.databases.scoring import Expected, score_query
 from symphony_fl.sources.databases.shapes import SHAPES
+from symphony_fl.sources.databases.snapshots import locate_database
 
 TEMPLATE = "Write an SQLite query.\nTables: {tables}\nQuestion: {question}"
 OWN_WRITER = "self"
@@ -55,6 +59,7 @@ class DatabaseSkill(PromptAnswer):
     _: KW_ONLY
     questions: str = ""
     shapes: tuple[str, ...] = ()
+    reading: Reading = DEFAULT_READING
     reads_source, fixed_options = True, ("metric", "template")
 
     @property
@@ -67,7 +72,7 @@ class DatabaseSkill(PromptAnswer):
         """The schema of the agent's database, read again if the file has changed. Raises SkillError."""
         self._require_path()
         with self._naming_errors():
-            return load_schema(self.path)
+            return load_schema(self.path, self.reading)
 
     @cached_property
     def generator(self) -> Generator:
@@ -91,7 +96,10 @@ class DatabaseSkill(PromptAnswer):
         with self._naming_errors(f"{self.questions}: "):
             (rows,) = split_rows(self._rows, self._test, Partition(), self._validation_hashes)
         agents = len(self.files) or self.partition.agents
-        owners = {str(Path(file).expanduser()): agent for agent, file in enumerate(self.files)}
+        owners = {
+            file if "://" in file else str(Path(file).expanduser()): agent
+            for agent, file in enumerate(self.files)
+        }
         databases = self._rows.list_values("database")
         owner_R = np.array([owners.get(databases[row], index % agents) for index, row in enumerate(rows)])
         share: np.ndarray = rows[owner_R == self.agent % agents]
@@ -176,7 +184,17 @@ class DatabaseSkill(PromptAnswer):
 
     def describe_answer(self, answer: str) -> str:
         """Run a query, and return its first rows or its failure."""
-        return describe_result(self.schema, answer)
+        with self._naming_errors():
+            return describe_result(self.schema, answer)
+
+    def run_answer(self, answer: str) -> QueryResult:
+        """Run a query on the live data. Raises SqlError, or SkillError if the server is unavailable."""
+        with self._naming_errors():
+            return run_query(self.schema, extract_query(answer))
+
+    def stamp_source(self) -> str:
+        """Return a text that changes with the database, or with a server's snapshot."""
+        return f"{self.path} {stamp_database(locate_database(self.schema.source, self.reading))}"
 
     def extract_input(self, prompt: str) -> str:
         """Return the question within a prompt of the template, or any other text unchanged."""
@@ -185,7 +203,7 @@ class DatabaseSkill(PromptAnswer):
         return prompt.rpartition(separator)[2].removesuffix(after) if is_prompt else prompt
 
     def verify(self, task: Task, completion: str) -> float:
-        """Run the completion's query, and return 1 if it has the expected result and is not `is_lucky`, else 0."""
+        """Run the completion's query, and return 1 if it has the expected result, and not by luck; else 0."""
         return score_query(self.find_expected(task), extract_query(completion))
 
     def find_expected(self, task: Task) -> Expected:
@@ -197,7 +215,7 @@ class DatabaseSkill(PromptAnswer):
             )
         row = task.example.columns
         with self._naming_errors():
-            schema = load_schema(row["database"])
+            schema = load_schema(row["database"], self.reading)
         return Expected(
             schema, row["question"], task.answer, tuple(map(tuple, json.loads(row["result"]))), is_generated
         )
@@ -218,7 +236,7 @@ class DatabaseSkill(PromptAnswer):
         mapping = self.prompt, self.answer, self.template
         source = RowSource(path, split, self.config, *mapping, self.metric, deduplicate)
         with self._naming_errors():
-            return load_questions(source, self.files or list(filter(None, [self.source])))
+            return load_questions(source, self.files or list(filter(None, [self.source])), self.reading)
 
 
 @lru_cache(maxsize=64)

@@ -1,4 +1,4 @@
-"""The kind of source for SQLite databases."""
+"""The kind of source for databases."""
 
 from __future__ import annotations
 
@@ -13,15 +13,19 @@ from symphony_fl.build.samplers import compute_needs
 from symphony_fl.build.sources import PlanContext, ProposerContext, Report, Source, Values
 from symphony_fl.config.learning import EpisodicOptions, LearnabilityOptions, QueriesOptions
 from symphony_fl.config.options import Recipe
+from symphony_fl.config.paths import is_postgres_url
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
 from symphony_fl.config.rows import RowsOptions
+from symphony_fl.data.errors import DataError
 from symphony_fl.errors import printable
 from symphony_fl.learning.chat_endpoint import ChatEndpoint, EndpointError
 from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.skills import SkillError
 from symphony_fl.learning.tasks.task_sampler import held_out
 from symphony_fl.sources.databases.files import is_database
+from symphony_fl.sources.databases.reading import Reading, matches
 from symphony_fl.sources.databases.shapes import SHAPES
+from symphony_fl.sources.databases.sheets import has_linked_sheets
 from symphony_fl.sources.databases.skill import (
     API_KEY_VARIABLE,
     OWN_WRITER,
@@ -29,12 +33,15 @@ from symphony_fl.sources.databases.skill import (
     DatabaseSkill,
     choose_template,
 )
+from symphony_fl.sources.databases.snapshots import locate_database
 
 if TYPE_CHECKING:
     from symphony_fl.learning.rl.grpo import TaskProposer
     from symphony_fl.training.duration import Costs
 
 QUERY_TOKENS = 96
+_READING = ("linking", "exclude", "reveal")
+_ROW_OPTIONS = {"metric", "prompt", "answer", "template", "rewards", "documents", "split", "config", "kind"}
 _PARTITIONS = (("iid", ""), ("column", "table"), ("column", "shape"))
 
 
@@ -43,7 +50,9 @@ class Databases(Source):
 
     name, noun = "databases", "a database (metric sql)"
     proposers = (QueriesOptions,)
-    own_options, unused_options = ("questions", "shapes", "writer"), ("documents", "labels", "layout")
+    own_options = ("questions", "shapes", "writer", *_READING)
+    unused_options = ("documents", "labels", "layout")
+    exported_options = ("name", "metric", "template", "max_new_tokens", "stop", "multiline", *_READING)
     template_fields = ("tables", "question")
     is_generated = True
 
@@ -51,14 +60,35 @@ class Databases(Source):
     def selector(self) -> Values:
         return {"metric": "sql"}
 
+    def reads_url(self, url: str) -> bool:
+        return is_postgres_url(url)
+
     def detect(self, paths: Sequence[str], options: Values) -> bool:
         databases, metric = list(filter(is_database, paths)), options.get("metric", "sql")
-        if databases and (others := [path for path in paths if path not in databases]):
+        if not options.keys() & _ROW_OPTIONS:
+            databases += filter(has_linked_sheets, paths)
+        if (
+            databases
+            and "metric" not in options
+            and (others := [path for path in paths if path not in databases])
+        ):
             problem = f"{databases[0]} is a database, but {others[0]} is not"
             raise LocalRecipeError(f"{problem}; give questions about a database with --questions")
         if databases and metric != "sql":
             raise LocalRecipeError(f"--metric {metric}: queries are judged by running them; remove it")
         return bool(databases)
+
+    def prepare_options(self, options: Values, earlier: RowsOptions | None) -> Values:
+        inherited = earlier.model_dump(include=set(_READING)) if earlier else {"linking": "auto"}
+        return inherited | options | self.selector
+
+    def read(self, rows: RowsOptions, earlier: RowsOptions | None, report: Report) -> None:
+        for url in filter(is_postgres_url, rows.files or [rows.source]):
+            report(f"sampling {url} ...")
+            try:
+                locate_database(url, _build_reading(rows), refresh=True)
+            except DataError as error:
+                raise LocalRecipeError(str(error)) from None
 
     def infer_tasks(self, plan: PlanContext) -> Values:
         return {"rows": [{"max_new_tokens": QUERY_TOKENS} | plan.given]}
@@ -94,12 +124,15 @@ class Databases(Source):
                 raise LocalRecipeError(f"tasks.rows.writer: {error}") from None
 
     def check_data(self, recipe: Recipe, rows: RowsOptions, skill: DatabaseSkill, report: Report) -> None:
+        _check_patterns(skill)
         report_database(recipe, skill, report)
         check_writer(recipe, rows.writer, report)
 
     def build_skill(self, recipe: Recipe, rows: RowsOptions, **fields: Any) -> DatabaseSkill:
         fields["template"] = rows.template or choose_template(chat=recipe.tasks.prompt == "chat")
-        return DatabaseSkill(questions=rows.questions, shapes=tuple(rows.shapes), **fields)
+        return DatabaseSkill(
+            questions=rows.questions, shapes=tuple(rows.shapes), reading=_build_reading(rows), **fields
+        )
 
     def choose_shares(self, recipe: Recipe, skills: Sequence[DatabaseSkill]) -> tuple[float, float]:
         prompts = 0.5 if any(skill.has_questions for skill in skills) else 1.0
@@ -130,6 +163,29 @@ class Databases(Source):
 
 
 DATABASES = Databases()
+
+
+def _build_reading(rows: RowsOptions) -> Reading:
+    """Return the options by which a skill reads its databases."""
+    return Reading(rows.linking, tuple(rows.exclude), tuple(rows.reveal))
+
+
+def _check_patterns(skill: DatabaseSkill) -> None:
+    """Raise SkillError for an entry of `exclude` or `reveal` that matches nothing, since a typo would expose data."""
+    schemas = [part.schema for part in skill.list_parts()]
+    names = [name for schema in schemas for name in schema.excluded]
+    names += [
+        f"{name}.{one.name}"
+        for schema in schemas
+        for name in schema.tables
+        for one in schema.tables[name].columns
+    ]
+    for key in ("exclude", "reveal"):
+        for pattern in getattr(skill.reading, key):
+            if not any(matches(pattern, name) for name in names):
+                raise SkillError(
+                    f"tasks.rows.{key}: {pattern!r} matches nothing; write TABLE, TABLE.COLUMN or *.COLUMN"
+                )
 
 
 def report_database(recipe: Recipe, skill: DatabaseSkill, report: Report) -> None:

@@ -16,7 +16,7 @@ from dataclasses import KW_ONLY, dataclass, field, replace
 from functools import cached_property, partial
 from itertools import zip_longest
 from pathlib import Path
-from typing import Any, ClassVar, Self
+from typing import Any, ClassVar, NamedTuple, Self
 
 import numpy as np
 
@@ -33,6 +33,7 @@ from symphony_fl.learning.skills.datasets.row_sets import (
     assign_levels,
     hash_prompt,
     load_row_set,
+    read_stamp,
     select_validation_rows,
     split_rows,
 )
@@ -41,6 +42,14 @@ from symphony_fl.learning.skills.questions import ONE_LINE
 from symphony_fl.learning.skills.reward_functions import RewardFunctions
 
 Progress = Callable[[str], None]
+
+
+class QueryResult(NamedTuple):
+    """A query as it was run, and its result."""
+
+    sql: str
+    columns: tuple[str, ...]
+    rows: list[tuple[Any, ...]]
 
 
 @dataclass(frozen=True)
@@ -334,6 +343,14 @@ class PromptAnswer:
     def describe_answer(self, answer: str) -> str:
         """Return text to show below an answer, such as the rows that a query returns."""
         return ""
+
+    def run_answer(self, answer: str) -> QueryResult | None:
+        """Return the result of an answer, if the skill's answers are queries. Raises SqlError if it fails."""
+        return None
+
+    def stamp_source(self) -> str:
+        """Return a text that changes with the data from which a skill that `reads_source` answers."""
+        return f"{self.path} {read_stamp(self.path)}"
 
     def extract_input(self, prompt: str) -> str:
         """Return a prompt without the template's fixed text."""

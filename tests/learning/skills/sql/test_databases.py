@@ -119,7 +119,7 @@ def test_a_wide_and_long_schema_is_cut_to_the_question(tmp_path):
     script += "".join(f"CREATE TABLE other{index} (x, y);" for index in range(30))
     skill = build_skill(run_script(tmp_path / "wide.db", script))
     tables, values = skill.request("What is the humidity at Peak4999?").prompt.splitlines()[1:3]
-    assert tables.count(",") == linking.MAX_COLUMNS - 2 and "humidity" in tables and "other" not in tables
+    assert tables.count(",") == linking.WHOLE_COLUMNS - 2 and "humidity" in tables and "other" not in tables
     assert (
         tables.endswith("readings.station_id = stations.id")
         and values == "Values: stations.name = 'peak4999'"
@@ -203,7 +203,7 @@ def test_unusable_questions_are_reported_by_row(shop, tmp_path):
         {"question": "f?", "result": "03.03.2022"},
         ONE | {"result": 2},
         ONE | {"table": "order"},
-        {"question": "g?", "sql": "SELECT date('now') FROM customers"},
+        {"question": "g?", "sql": "SELECT random() FROM customers"},
     ]
     examples = replace(shop, test=write_questions(tmp_path / "test.jsonl", rows)).load_test().examples
     assert len(examples) == 1 and "'note'" in str(examples.report())
@@ -218,7 +218,7 @@ def test_unusable_questions_are_reported_by_row(shop, tmp_path):
             "2024-01-31",
             "its result",
             "reads",
-            "current time",
+            "not authorized",
         ],
         strict=True,
     ):

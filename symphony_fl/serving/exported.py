@@ -1,0 +1,87 @@
+"""The settings with which `load` opens an export on a database. They name no path, server or plug-in."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+from symphony_fl.build.sources import get_source
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.paths import resolve_data_path
+from symphony_fl.config.recipe import RecipeError, build_recipe
+from symphony_fl.config.rows import RowsOptions
+from symphony_fl.learning.saved_adapter import CONFIG
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+
+SETTINGS = "symphony.json"
+_KEYS = {
+    "model": ("dtype", "quantization", "revision"),
+    "adapter": ("targets",),
+    "learner": ("max_new_tokens", "supervised"),
+    "tasks": ("prompt", "system", "thinking"),
+}
+
+
+def runs_queries(skill: object) -> bool:
+    """Return whether a skill's answers have rows."""
+    return isinstance(skill, PromptAnswer) and type(skill).run_answer is not PromptAnswer.run_answer
+
+
+def is_export(folder: Path) -> bool:
+    """Return whether a folder holds an adapter or a merged model, instead of a run."""
+    return not (folder / "recipe.json").exists() and any(
+        (folder / name).exists() for name in (CONFIG, "config.json")
+    )
+
+
+def write_settings(recipe: Recipe, folder: Path) -> bool:
+    """Write the settings of a run on a database, and return whether it is one."""
+    settings = _select_settings(recipe.model_dump())
+    if settings["tasks"]["rows"]:
+        (folder / SETTINGS).write_text(json.dumps(settings, indent=2), encoding="utf-8")
+    return bool(settings["tasks"]["rows"])
+
+
+def read_export(folder: Path) -> tuple[Recipe, Path | None]:
+    """Return an export's recipe, and its adapter unless that is merged. Raises RecipeError."""
+    adapter = folder if (folder / CONFIG).exists() else None
+    try:
+        settings = _select_settings(json.loads((folder / SETTINGS).read_bytes()))
+        if adapter is None:
+            settings["model"] |= {"name": str(folder), "revision": "", "quantization": "none"}
+        elif (folder / "base").is_dir():
+            settings["model"] |= {"name": str(folder / "base"), "revision": ""}
+        else:
+            settings["model"]["name"] = json.loads((folder / CONFIG).read_bytes())["base_model_name_or_path"]
+    except (OSError, ValueError, KeyError, TypeError):
+        raise RecipeError(
+            f"{folder}: has no readable {SETTINGS}, which only exports of runs on databases have; "
+            "export the run again, or load the run itself"
+        ) from None
+    return build_recipe({"name": "export"} | settings, []), adapter
+
+
+def replace_database(recipe: Recipe, database: str) -> Recipe:
+    """Return a recipe whose agents all answer from this database. Raises RecipeError if it has no use for one."""
+    if not any(get_source(rows).exported_options for rows in recipe.tasks.rows):
+        raise RecipeError("database: the model was not trained on a database; remove the argument")
+    update = {"source": resolve_data_path(database, Path.cwd()), "files": []}
+    rows = [
+        one.model_copy(update=update) if get_source(one).exported_options else one
+        for one in recipe.tasks.rows
+    ]
+    return recipe.model_copy(update={"tasks": recipe.tasks.model_copy(update={"rows": rows})})
+
+
+def _select_settings(values: dict[str, Any]) -> dict[str, Any]:
+    """Return only the values of a recipe that shape answers. An export may come from anyone."""
+    settings = {
+        name: {key: values[name][key] for key in keys if key in values[name]} for name, keys in _KEYS.items()
+    }
+    options = [RowsOptions.model_validate(rows) for rows in values["tasks"]["rows"]]
+    rows = [
+        one.model_dump(include=set(keys)) for one in options if (keys := get_source(one).exported_options)
+    ]
+    settings["tasks"] |= {"rows": rows, "skills": [one["name"] for one in rows]}
+    return settings

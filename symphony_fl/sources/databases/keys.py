@@ -1,0 +1,126 @@
+"""Foreign keys: declared, implied by names, or inferred from the inclusion of one column's values in another's.
+
+Small integers are included in any sequence of ids, so numbers also need a name that points to the other table.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from symphony_fl.learning.executors.sql import Database
+from symphony_fl.learning.executors.sql_catalogue import Entry
+from symphony_fl.learning.executors.sql_guard import SqlError
+from symphony_fl.learning.skills.sql.text2sql import GOLD_LIMITS
+from symphony_fl.sources.databases.names import make_singular, quote_cell, quote_name, spell_name
+from symphony_fl.sources.databases.tables import Column, Link, Table
+
+MAX_TABLES = 300  # since every column is compared with every table's key
+MIN_INCLUDED = 0.9  # share of the sampled values
+MIN_TEXTS = 4  # distinct ones that suffice without a matching name
+_KEY_WORDS = ("id", "key", "code", "no", "name")
+_SUFFIX = re.compile(r" ?(id|key|code|\bno|\bnr|\bnum|number|\bref|\bfk|\bsku)$")
+_QUANTITY = re.compile(r"(num|number|no|n|total|count|max|min) ")
+
+
+def list_declared_links(tables: dict[str, Table], entries: dict[str, Entry]) -> Iterator[Link]:
+    """Yield the declared foreign keys between readable tables, except self-references and unresolvable ones."""
+    spellings = {name.lower(): name for name in tables}
+    for child in tables:
+        for written, columns, targets in entries[child].foreign:
+            parent = spellings.get(written.lower())
+            if parent is None or parent == child:
+                continue
+            names = {one.name.lower(): one.name for one in tables[parent].columns}
+            resolved = [
+                names.get(name.lower(), "") for name in list(filter(None, targets)) or entries[parent].primary
+            ]
+            is_shown = set(columns) <= {one.name for one in tables[child].columns}
+            if len(resolved) == len(columns) and all(resolved) and is_shown:
+                yield Link(child, tuple(columns), parent, tuple(resolved))
+
+
+def infer_links(tables: dict[str, Table], declared: Sequence[Link]) -> Iterator[Link]:
+    """Yield links from columns such as `customer_id` to the unique `id` or `customer_id` of a table `customers`.
+
+    Pairs of tables that a `declared` key links are skipped.
+    """
+    targets: dict[str, Column] = {}
+    for table in tables.values():
+        noun = make_singular(spell_name(table.name))
+        for column in table.columns:
+            word = spell_name(column.name).removeprefix(f"{noun} ")
+            if word in _KEY_WORDS and column.cells and len(set(column.cells)) == len(column.cells):
+                targets.setdefault(f"{noun} {word}", column)
+    linked = {frozenset((link.child, link.parent)) for link in declared}
+    for table in tables.values():
+        for column in table.columns:
+            target = targets.get(spell_name(column.name))
+            if target and target.table != table.name and frozenset((table.name, target.table)) not in linked:
+                yield Link(table.name, (column.name,), target.table, (target.name,))
+
+
+def infer_keys(database: Database, tables: dict[str, Table], links: Sequence[Link]) -> Iterator[Link]:
+    """Yield a link for each column that has none, and whose values are those of another table's key."""
+    tables = tables if len(tables) <= MAX_TABLES else {}
+    taken = {(link.child, name) for link in links for name in link.columns}
+    linked = {frozenset((link.child, link.parent)) for link in links}
+    columns = [
+        one for table in tables.values() for one in table.columns if (one.table, one.name) not in taken
+    ]
+    columns = [one for one in columns if one.kind in ("key", "number", "year", "text")]
+
+    def rank(key: Column) -> tuple[bool, bool, bool, int, str]:
+        """Order keys by how likely they are to be their own table's, as `aid` is in `author` and not in `writes`."""
+        is_primary = tables[key.table].primary == (key.name,)
+        return (
+            _names_table(key, key.table),
+            is_primary,
+            key.name[:1].lower() == key.table[:1].lower(),
+            -len(key.table),
+            key.table,
+        )
+
+    keys = [
+        one
+        for one in columns
+        if tables[one.table].primary == (one.name,)
+        or (_SUFFIX.search(spell_name(one.name)) and (one == tables[one.table].columns[0] or rank(one)[0]))
+        if len(set(one.cells)) == len(one.cells)
+    ]
+    keys.sort(key=rank, reverse=True)
+    for column in columns:
+        values = [cell for cell in dict.fromkeys(column.cells) if cell not in (None, "")][:100]
+        is_telling = sum(any(map(str.isalpha, str(cell))) for cell in values) >= MIN_TEXTS
+        name, is_key = spell_name(column.name), column in keys
+        named = [key for key in keys if _names_table(column, key.table)]
+        named += [
+            key for key in keys if name == spell_name(key.name) and _SUFFIX.sub("", name) not in ("", name)
+        ]
+        similar = [
+            key for key in keys if is_telling and key.kind == "text" and not set(values).isdisjoint(key.cells)
+        ]
+        for key in dict.fromkeys(named + similar):
+            is_other = key.table != column.table and not (
+                is_key
+                and rank(column) > rank(key)
+                and (rank(column)[0] or not _names_table(column, key.table))
+            )
+            if is_other and (key in named or frozenset((key.table, column.table)) not in linked):
+                target, listed = quote_name(key.name), ", ".join(map(quote_cell, values))
+                sql = f"SELECT count(DISTINCT {target}) FROM {quote_name(key.table)} WHERE {target} IN ({listed})"
+                with suppress(SqlError):
+                    if int(database.query(sql, GOLD_LIMITS)[0][0] or 0) >= MIN_INCLUDED * len(values):
+                        yield Link(column.table, (column.name,), key.table, (key.name,))
+                        break
+
+
+def _names_table(column: Column, table: str) -> bool:
+    """Return whether a name such as `customer`, `billed_customer_id` or `cust_no` points to `shop_customers`."""
+    name, noun = spell_name(column.name), make_singular(spell_name(table))
+    stem = _SUFFIX.sub("", name)
+    if len(stem) < 3 or _QUANTITY.match(name):
+        return False
+    is_short = stem != name and " " not in noun and noun.startswith(stem)
+    return is_short or stem.replace(" ", "").endswith(noun.replace(" ", "")) or noun.partition(" ")[2] == stem

@@ -1,0 +1,210 @@
+"""Rows as answers: from a real PostgreSQL server, in `predict`, and from exports."""
+
+import json
+import os
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import psycopg
+import pytest
+from empty_store import empty_store
+from postgres_server import start_postgres
+from shop_database import write_questions, write_shop
+
+import symphony_fl as sf
+from symphony_fl.build.components import build_row_skill
+from symphony_fl.build.preflight import preflight
+from symphony_fl.cli.main import main
+from symphony_fl.config.paths import name_password_variable, take_password
+from symphony_fl.config.recipe import RecipeError
+from symphony_fl.data.errors import DataError
+from symphony_fl.environment import hide_password
+from symphony_fl.learning.executors.sql import same_result
+from symphony_fl.learning.executors.sql_guard import SqlError, SqlLimits
+from symphony_fl.learning.skills import SkillError
+from symphony_fl.serving.answer_reader import AnswerReader
+from symphony_fl.sources.databases.answers import run_query
+from symphony_fl.sources.databases.postgres import SNAPSHOT_ROWS, query_server
+from symphony_fl.sources.databases.reading import Reading
+from symphony_fl.sources.databases.schema import load_schema
+
+QUICK = "--agents 1 --in-process rounds=1 learner.samples=2 tasks.held_out=2 tracking.plots=false".split()
+SCRIPT = """
+CREATE TYPE tier AS ENUM ('gold', 'basic');
+CREATE TABLE "Customers" (id int PRIMARY KEY, "Name" text, tier tier, active bool, password text, notes text);
+CREATE TABLE orders (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), buyer int REFERENCES "Customers",
+    total numeric(8, 2), placed timestamptz, details jsonb, seen_at bigint);
+CREATE TABLE pages (id serial PRIMARY KEY); CREATE TABLE visits (target int REFERENCES pages);
+CREATE SCHEMA archive; CREATE TABLE archive.old (x int);
+INSERT INTO "Customers" VALUES (1, 'Ada', 'gold', true, 'fake1', 'fake2'), (2, 'O''Neil', 'basic', false, '', '');
+INSERT INTO orders VALUES (DEFAULT, 1, 10.5, '2023-12-31 23:30-02', '{"n": 12, "c": "red"}', 1706745600),
+    (DEFAULT, 1, 20, '2022-02-03', '{"n": 3}', 1682899200), (DEFAULT, 2, NULL, '2999-01-01', NULL, NULL);
+INSERT INTO pages SELECT generate_series(1, 6000); INSERT INTO visits VALUES (7);
+"""
+
+
+@pytest.fixture(scope="module")
+def url(tmp_path_factory):
+    with start_postgres() as address, pytest.MonkeyPatch.context() as patch:
+        patch.setenv("SYMPHONY_HOME", str(tmp_path_factory.mktemp("home")))
+        with psycopg.connect(address) as connection:
+            connection.execute(SCRIPT)
+        yield address
+
+
+@pytest.fixture
+def schema(url):
+    return load_schema(url, Reading(exclude=("*.notes",)))
+
+
+@pytest.mark.parametrize(
+    ("typed", "stored", "password"),
+    [
+        ("ann:Qx7%40@localhost/db", "ann@localhost/db", "Qx7@"),
+        ("ann:a/b@c#d? Qx7@localhost:5/db", "ann@localhost:5/db", "a/b@c#d? Qx7"),
+        ("localhost:5/db?password=a@Qx7&user=a@b", "localhost:5/db?user=a@b", "a@Qx7"),
+        ("ann@[::1]:5/db?sslmode=require&password=Qx7", "ann@[::1]:5/db?sslmode=require", "Qx7"),
+    ],
+)
+def test_a_password_is_taken_out_of_a_url(typed, stored, password):
+    assert take_password(f"postgres://{typed}") == f"postgres://{stored}"
+    assert os.environ.pop(name_password_variable(f"postgres://{stored}", "password")) == password
+    assert "Qx7" not in hide_password(f"cannot read postgres://{typed}")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    "sql",
+    [
+        "SELECT * FROM orders ORDER BY total",
+        "SELECT name, sum(total) AS spent FROM customers c JOIN orders ON buyer = c.id GROUP BY c.id HAVING spent > 1",
+        "SELECT placed, max(total) FROM orders",
+        "SELECT tier FROM customers WHERE active = 1 AND name LIKE 'a%' AND tier NOT LIKE 'B%'",
+        """SELECT id / 3, id / 0 FROM customers WHERE name = "O'Neil" AND active = FALSE""",
+        "SELECT name FROM customers WHERE active AND NOT id = 2",
+        "SELECT round(avg(total), 1), CAST(min(total) AS INT), sum(total > 11) FROM orders",
+        "SELECT strftime('%Y-%m', placed), count(*) FROM orders GROUP BY 1 ORDER BY 1",
+        "SELECT date(placed, 'start of month', '+1 day'), julianday(placed) FROM orders ORDER BY 1",
+        "SELECT count(*) FROM orders WHERE placed < date('now', '-30 days') AND placed < CURRENT_DATE",
+        "SELECT date(seen_at) FROM orders WHERE seen_at >= '2024-01-01'",
+        "SELECT details ->> 'c' FROM orders WHERE json_extract(details, '$.n') > 5",
+        "SELECT id FROM customers EXCEPT SELECT buyer FROM orders WHERE total > (SELECT avg(total) FROM orders)",
+    ],
+)
+def test_the_server_answers_as_sqlite_does(schema, sql):
+    expected = schema.open().query(sql)
+    assert expected and same_result(expected, run_query(schema, sql).rows, ordered=True)
+
+
+@pytest.mark.integration
+def test_training_reads_a_sample_with_its_parents_and_answers_read_all(schema):
+    assert schema.tables["pages"].size == SNAPSHOT_ROWS + 1 and len(schema.links) == 2
+    assert run_query(schema, "SELECT count(*) FROM pages").rows == [(6000,)]
+    assert run_query(schema, "SELECT * FROM customers WHERE id = 1").rows == [(1, "Ada", "gold", 1)]
+    assert b"fake" not in schema.file.read_bytes() and "'archive'" in str(schema.notes)
+
+
+@pytest.mark.integration
+def test_the_server_is_only_read_within_limits(schema):
+    for sql in ("DELETE FROM visits", "SELECT notes FROM customers", "SELECT * FROM archive.old"):
+        with pytest.raises(SqlError):
+            run_query(schema, sql)
+    for unused in ("SELECT pg_sleep(1)", "SELECT 1 FROM archive.old"):  # which SQLite does not compile
+        with pytest.raises(SqlError, match="forbidden"):
+            run_query(schema, f"WITH x AS ({unused}) SELECT 1")
+    for sql, message in (
+        ("DELETE FROM visits RETURNING 1", "read-only"),
+        ("COMMIT; DELETE FROM visits", "multiple commands"),
+        ("SELECT pg_sleep(30)", "timeout"),
+        ("SELECT * FROM pages", "over 5 rows"),
+    ):
+        with pytest.raises(SqlError, match=message):
+            query_server(schema.source, sql, SqlLimits(rows=5))
+    assert run_query(schema, "SELECT * FROM visits").rows == [(7,)]
+
+
+@pytest.mark.integration
+def test_no_password_reaches_a_message_or_a_file(url, chat_model, tmp_path, capsys):
+    options = [
+        "--model",
+        chat_model,
+        "--run-dir",
+        str(tmp_path / "run"),
+        f"tracking.uri={empty_store(tmp_path)}",
+    ]
+    for words in ([url.replace("made", "wrong")], [url, "--test", url], [url.replace("postgresql", "mysql")]):
+        assert main(["train", *words, *options, "--dry-run"]) == 2
+    assert "Qx7" not in (errors := str(capsys.readouterr())) and "authentication failed" in errors
+    os.environ.pop(name_password_variable(stored := take_password(url), "password"))
+    command = [Path(sys.executable).with_name("symphony"), "train", url, *options, *QUICK]
+    done = subprocess.run(command, capture_output=True, timeout=600)
+    assert done.returncode == 0, done.stderr
+    files = [file for root in (tmp_path, Path(os.environ["SYMPHONY_HOME"])) for file in root.rglob("*")]
+    assert b"Qx7" not in done.stdout + done.stderr
+    assert not [file for file in files if file.is_file() and b"Qx7" in file.read_bytes()]
+    with pytest.raises(DataError, match="PGPASSWORD"):
+        run_query(load_schema(stored), "SELECT 1")
+    assert sf.load(tmp_path / "run", database=url).skill.run_answer("SELECT * FROM visits").rows == [(7,)]
+
+
+def test_a_recipe_without_the_prompt_format_keeps_the_earlier_one(plan, tmp_path):
+    values = json.loads(plan(write_shop(tmp_path / "shop.db")).to_json())
+    assert values["tasks"]["rows"][0].pop("linking") == "auto"
+    (tmp_path / "recipe.json").write_text(json.dumps(values))
+    recipe = sf.load_recipe(str(tmp_path / "recipe.json"))
+    assert build_row_skill(recipe, recipe.tasks.rows[0]).schema.reading.linking == "words"
+
+
+def test_a_folder_is_detected_and_a_misspelt_exclusion_is_rejected(plan, tmp_path, monkeypatch):
+    monkeypatch.setenv("SYMPHONY_HOME", str(tmp_path / "home"))
+    (tmp_path / "pets.csv").write_text("id,name\n" + "".join(f"{n},Rex{n}\n" for n in range(30)))
+    (tmp_path / "meals.csv").write_text("pet_id,grams\n1,20\n2,30\n")
+    with pytest.raises((SkillError, RecipeError), match="'meals.gram' matches nothing"):
+        preflight(plan(str(tmp_path), "tasks.rows.exclude=[meals.gram]"), print, local=True)
+
+
+@pytest.mark.integration
+def test_predict_load_and_exports_return_rows(chat_model, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    options = ["--model", chat_model, "--run-dir", "run", f"tracking.uri={empty_store(tmp_path)}"]
+    assert (
+        main(
+            [
+                "train",
+                write_shop(tmp_path / "shop.db"),
+                *options,
+                *QUICK,
+                "tasks.rows.exclude=[customers.age]",
+            ]
+        )
+        == 0
+    )
+    read, sql = AnswerReader.read, "SELECT count(*) AS n, photo FROM customers"
+
+    def write_sql(self, policy, prompt, *rest):  # which the random model cannot
+        return replace(
+            read(self, policy, prompt, *rest),
+            answer=sql if "many" in prompt.text else "SELECT age FROM customers",
+        )
+
+    monkeypatch.setattr(AnswerReader, "read", write_sql)
+    questions = write_questions(tmp_path / "q.jsonl", [{"question": "How many?"}, {"question": "Ages?"}])
+    for suffix in ("jsonl", "csv", "xlsx", "parquet"):
+        assert main(["predict", questions, "--run", "run", "--to", f"out.{suffix}"]) == 0
+    good, bad = map(json.loads, Path("out.jsonl").read_text().splitlines())
+    assert (good["columns"], good["rows"], bad["rows"]) == (["n", "photo"], [[12, "ff00"]], None)
+    assert "prohibited" in bad["error"] and '"[[12, ""ff00""]]"' in Path("out.csv").read_text()
+    expected, other = sf.load("run")("How many in Lyon?"), write_shop(tmp_path / "other.db", customers=5)
+    for name, flags in (("adapter", []), ("merged", ["--merge"])):
+        assert main(["export", "--run", "run", "--to", "out", *flags]) == 0
+        assert str(tmp_path) not in (Path("out").rename(name) / "symphony.json").read_text()
+        counted, hidden = sf.load(name, database=other).predict(["How many in Lyon?", "Ages?"])
+        assert (counted.completion, counted.rows, hidden.rows) == (
+            expected.completion,
+            [(5, b"\xff\0")],
+            None,
+        )
+        with pytest.raises(RecipeError, match="database="):
+            sf.load(name)
