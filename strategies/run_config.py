@@ -16,6 +16,7 @@ from symphony_fl.build.checks import check_recipe, run_preflight
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.paths import resolve_data_path
 from symphony_fl.config.recipe import RecipeError, load_recipe, recipe_names
+from symphony_fl.environment import hide_password
 from symphony_fl.launch.feasible import check_needs_no_devices
 
 RECIPE_OPTIONS = {
@@ -122,6 +123,8 @@ def _check_data_settings(data: str, name: str, overrides: list[str]) -> None:
         raise RecipeError(f"data: cannot be combined with recipe = {name!r}; set tasks.rows in the recipe")
     if not _find_override(overrides, "model.name"):
         raise RecipeError('data: also set model to a pretrained model, such as model="smollm2"')
+    if hide_password(data) != data:
+        raise RecipeError("data: Flower stores its run config, so remove the password and set PGPASSWORD")
     if not Path(data).is_absolute() and resolve_data_path(data, Path.cwd()) != data:
         raise RecipeError(f"data = {data!r}: must be an absolute path; Flower runs the app in another folder")
 

@@ -54,7 +54,7 @@ def mutate(node: Any, schema: Schema, rng: random.Random) -> Iterator[tuple[str,
     if isinstance(node, exp.Column) and rng.random() < 0.3:
         other = rng.choice(rng.choice(list_tables(schema, node.root())).columns).name
         if other.lower() != node.name.lower():
-            yield "column", exp.column(other, node.table)
+            yield "column", exp.column(other, node.table or None)
 
 
 def check_reward(tasks: list[Expected], seed: int) -> Iterator[tuple[str, bool]]:

@@ -97,6 +97,10 @@ class Allowed:
         for key in ("split", "test_split", "config"):
             if _PATH_SYNTAX.search(value := getattr(rows, key)):
                 raise RecipeError(f"tasks.rows.{key} = {value!r}: must be a name, not a path or pattern")
+        if rows.reveal:
+            raise RecipeError(
+                "tasks.rows.reveal: a recipe cannot reveal a device's secret columns; remove it"
+            )
         training = [path for path in (rows.source, *rows.files) if path]
         if not training and rows.name not in self.bindings.data:
             raise RecipeError(

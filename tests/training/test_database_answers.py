@@ -17,9 +17,11 @@ import symphony_fl as sf
 from symphony_fl.build.components import build_row_skill
 from symphony_fl.build.preflight import preflight
 from symphony_fl.cli.main import main
+from symphony_fl.config.allowed import Allowed
 from symphony_fl.config.paths import name_password_variable, take_password
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.data.errors import DataError
+from symphony_fl.edge.bindings import parse_bindings
 from symphony_fl.environment import hide_password
 from symphony_fl.learning.executors.sql import same_result
 from symphony_fl.learning.executors.sql_guard import SqlError, SqlLimits
@@ -80,6 +82,7 @@ def test_a_password_is_taken_out_of_a_url(typed, stored, password):
     [
         "SELECT * FROM orders ORDER BY total",
         "SELECT name, sum(total) AS spent FROM customers c JOIN orders ON buyer = c.id GROUP BY c.id HAVING spent > 1",
+        "SELECT count(*) FROM orders JOIN customers ON name = buyer OR buyer IN (SELECT tier FROM customers)",
         "SELECT placed, max(total) FROM orders",
         "SELECT tier FROM customers WHERE active = 1 AND name LIKE 'a%' AND tier NOT LIKE 'B%'",
         """SELECT id / 3, id / 0 FROM customers WHERE name = "O'Neil" AND active = FALSE""",
@@ -208,3 +211,12 @@ def test_predict_load_and_exports_return_rows(chat_model, tmp_path, monkeypatch)
         )
         with pytest.raises(RecipeError, match="database="):
             sf.load(name)
+
+
+def test_a_device_takes_a_url_from_its_owner_and_keeps_its_secrets(plan, chat_model, tmp_path):
+    bindings = parse_bindings(["shop=postgresql://ann:Qx7@localhost/shop"], [], [])
+    assert os.environ.pop(name_password_variable(bindings.data["shop"], "password")) not in repr(bindings)
+    with pytest.raises(RecipeError, match="cannot reveal"):
+        Allowed(models=(chat_model,), bindings=bindings).check(
+            plan(write_shop(tmp_path / "shop.db"), reveal=["*"])
+        )

@@ -110,6 +110,13 @@ def _translate_node(node: Any, schema: Schema, limits: SqlLimits) -> Any:
     match node:
         case exp.Like():
             return exp.ILike(**node.args | {"this": exp.cast(node.this, "text")})
+        case exp.EQ() | exp.In():  # keys that are numbers in one table and text in another
+            sides = [
+                one.selects[0].unalias() if isinstance(one, exp.Query) else one
+                for one in node.iter_expressions()
+            ]
+            for side in sides if {one.meta.get("type") for one in sides} == {"TEXT", "INTEGER"} else ():
+                side.replace(exp.cast(side, "text"))
         case exp.Round():
             node.set("this", exp.cast(node.this, "decimal"))
         case exp.Cast() if node.to.is_type(*exp.DataType.INTEGER_TYPES):

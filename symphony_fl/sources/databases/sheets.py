@@ -23,6 +23,7 @@ from symphony_fl.sources.databases.reading import Reading
 
 MAX_FILE_BYTES = 200 * 2**20
 _MISSING = {"", "-", "–", "—", "na", "n/a", "#n/a", "nan", "null", "none", r"\n"}
+_DECIMAL_COMMA = re.compile(r"-?[\d.]+,\d\d?\W*")
 _TIME = re.compile(
     r"(.+?)(?:[ T](\d\d?):(\d\d)(:\d\d)?(?:\.\d+)? ?([AP]M)?(?:Z|\+00(?::?00)?)?)?", re.IGNORECASE | re.DOTALL
 )
@@ -91,12 +92,20 @@ def copy_sheets(files: Sequence[Path], target: sqlite3.Connection, reading: Read
         for number, row in zip(table.numbers, table, strict=True):
             for column in shown & row.keys():
                 texts[column].setdefault(row[column], number)
-        columns = {one: _convert_column(texts[one], f"{place}, column {one!r}", notes) for one in texts}
+        has_commas = any(_DECIMAL_COMMA.fullmatch(text) for column in texts.values() for text in column)
+        marks = ",." if has_commas else ".,"
+        columns = {
+            one: _convert_column(texts[one], marks, f"{place}, column {one!r}", notes) for one in texts
+        }
         definitions = ", ".join(
             f"{quote(' '.join(one.split()))} {kind}" for one, (kind, _) in columns.items()
         )
         target.execute(f"CREATE TABLE {quote(name)} ({definitions})")
         rows = ([cells.get(row.get(one, "")) for one, (_, cells) in columns.items()] for row in table)
+        if all(text.lower() in _MISSING or text[0] + text[-1] in ("()", "[]") for text in table[0].values()):
+            notes.append(
+                f"warning: {place}, row {table.numbers[0]} is counted as data; remove it if it holds units"
+            )
         target.executemany(f"INSERT INTO {quote(name)} VALUES ({', '.join('?' * len(columns))})", rows)
     return {"notes": notes}
 
@@ -117,10 +126,15 @@ def _list_sheets(files: Sequence[Path]) -> Iterator[tuple[str, Path, str]]:
         yield from ((sheet if sheets[1:] and sheet != "Sheet1" else stem, file, sheet) for sheet in sheets)
 
 
-def _convert_column(texts: dict[str, int], place: str, notes: list[str]) -> tuple[str, dict[str, Cell]]:
-    """Return a column's type and the value of each text. `texts` has each one's first row, for messages."""
+def _convert_column(
+    texts: dict[str, int], marks: str, place: str, notes: list[str]
+) -> tuple[str, dict[str, Cell]]:
+    """Return a column's type and the value of each text.
+
+    `texts` has each one's first row, for messages. Of the decimal `marks`, the first decides ambiguous numbers.
+    """
     filled = [text for text in texts if text.lower() not in _MISSING]
-    numbers = [partial(_read_number, mark, other) for mark, other in (".,", ",.")]
+    numbers = [partial(_read_number, mark, other) for mark, other in (marks, marks[::-1])]
     readers: list[Callable[[str], Cell]] = [
         *numbers,
         partial(_read_date, "%d/%m"),

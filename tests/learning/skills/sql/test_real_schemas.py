@@ -209,3 +209,11 @@ def test_a_sheet_that_would_give_wrong_answers_is_rejected(folder, last, message
     (folder / "t.csv").write_text(f"x,y\na,2024-01-01\n{last}\n")
     with pytest.raises(DataError, match=f"t.csv.*row 3.*{message}"):
         load_schema(folder)
+
+
+def test_other_columns_decide_the_decimal_mark_and_units_are_reported(folder):
+    (folder / "t.csv").write_text("x;y\n-;[kg]\n1.500;2,5\n")
+    schema = load_schema(folder)
+    assert run_query(schema, "SELECT sum(x) FROM t").rows == [(1500,)] and "row 2 is counted" in str(
+        schema.notes
+    )
