@@ -50,15 +50,23 @@ class Expected:
 
 
 def score_query(expected: Expected, query: str) -> float:
-    """Return 1 if a query gives the expected result, and not by coincidence; else 0."""
+    """Return the reward: 1 if a query gives the expected result, also on variants of the data where possible."""
+    if expected.sql in ("", query) or expected.schema.needs_stored_form(f"{expected.sql} {query}"):
+        return score_execution(expected, query)
+    try:
+        return float(
+            has_expected_result(expected, query) and _is_equivalent(expected.schema, expected.sql, query)
+        )
+    except SqlError:
+        return 0.0
+
+
+def score_execution(expected: Expected, query: str) -> float:
+    """Return 1 if a query gives the expected result on the real data alone, and is not `is_lucky`; else 0."""
     if query == expected.sql:
         return float(bool(query))
     try:
-        if not has_expected_result(expected, query):
-            return 0.0
-        if not expected.sql or expected.schema.needs_stored_form(f"{expected.sql} {query}"):
-            return float(not is_lucky(expected, query))
-        return float(_is_equivalent(expected.schema, expected.sql, query))
+        return float(has_expected_result(expected, query) and not is_lucky(expected, query))
     except SqlError:
         return 0.0
 

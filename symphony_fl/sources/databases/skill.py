@@ -30,7 +30,7 @@ from symphony_fl.sources.databases.questions import build_row_set, load_question
 from symphony_fl.sources.databases.reading import DEFAULT_READING, Reading
 from symphony_fl.sources.databases.results import describe_result
 from symphony_fl.sources.databases.schema import Schema, load_schema
-from symphony_fl.sources.databases.scoring import Expected, score_query
+from symphony_fl.sources.databases.scoring import Expected, score_execution, score_query
 from symphony_fl.sources.databases.shapes import SHAPES
 from symphony_fl.sources.databases.snapshots import locate_database
 
@@ -205,6 +205,22 @@ class DatabaseSkill(PromptAnswer):
     def verify(self, task: Task, completion: str) -> float:
         """Run the completion's query, and return 1 if it has the expected result, and not by luck; else 0."""
         return score_query(self.find_expected(task), extract_query(completion))
+
+    def score(
+        self,
+        tasks: Sequence[Task],
+        texts: Sequence[str],
+        completion_ids: Sequence[list[int]] | None = None,
+        step: int = 0,
+    ) -> tuple[list[float], list[float]]:
+        """Return the rewards, and the accuracies, which judge people's questions on the real data alone."""
+        rewards, scores = super().score(tasks, texts, completion_ids, step)
+        return rewards, [
+            score_execution(self.find_expected(task), extract_query(text))
+            if task.difficulty == OWNER_LEVEL
+            else score
+            for task, text, score in zip(tasks, texts, scores, strict=True)
+        ]
 
     def find_expected(self, task: Task) -> Expected:
         """Return a task's database, question and expected query or result."""

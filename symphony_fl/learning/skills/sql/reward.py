@@ -40,9 +40,11 @@ def agrees_on_variants(
                 expected = variant.query(gold, limits)
             except SqlError:  # such as an overflow, which is not the answer's fault
                 continue
-            if not agrees(variant, gold, expected, query, limits) and not _is_arbitrary(
-                variant, gold, limits
-            ):
+            if agrees(variant, gold, expected, query, limits):
+                continue
+            # MAX of no rows is NULL, where ORDER BY with LIMIT 1 returns nothing.
+            is_void = [set(row) for row in (*expected, *variant.query(query, limits))] == [{None}]
+            if not (is_void or _is_arbitrary(variant, gold, limits)):
                 return False
     return True
 
@@ -50,8 +52,8 @@ def agrees_on_variants(
 def agrees(database: Database, gold: str, expected: Sequence[Row], query: str, limits: SqlLimits) -> bool:
     """Return whether a query returns `expected`, the rows of `gold`, on one database. Raises SqlError if it fails."""
     expected, rows = canonicalize_rows(expected), canonicalize_rows(database.query(query, limits))
-    if not (expected and rows):  # MAX of no rows is NULL, where ORDER BY with LIMIT 1 returns nothing
-        return all(set(row) == {None} for row in expected or rows) and len(expected or rows) <= 1
+    if not (expected and rows):
+        return expected == rows
     is_ordered = _parse_shared(gold).args.get("order")
     if len(rows) == len(expected) and fits([[row] for row in expected] if is_ordered else [expected], rows):
         return True

@@ -409,3 +409,10 @@ def test_printed_objects_in_a_result_are_reported_by_row(shop, tmp_path):
     test = write_questions(tmp_path / "test.jsonl", [ONE, {"question": "a?", "result": "[(Decimal('1'),)]"}])
     ((number, reason),) = replace(shop, test=test).load_test().examples.skipped
     assert number == 2 and "write it as JSON" in reason
+
+
+def test_accuracy_on_real_questions_uses_the_real_data_and_the_reward_its_variants(shop, tmp_path):
+    row = {"question": "Who is over 30?", "sql": "SELECT name FROM customers WHERE age > 30"}
+    skill = replace(shop, test=write_questions(tmp_path / "test.jsonl", [row]))
+    texts = [row["sql"].replace(">", operator) for operator in (">", ">=", "<")]
+    assert skill.score(skill.test_tasks() * 3, texts) == ([1, 0, 0], [1, 1, 0])
