@@ -75,8 +75,11 @@ class Variants:
             if (column := self._read_column(table, name))
         }
         self._keys = list(self._resolve_keys(keys))
-        # Distinct names identify their rows, so that GROUP BY name is as right as GROUP BY id.
-        identifies = any(node.key == "group" or (node.key == "select" and node.parent) for node in nodes)
+        # Distinct names identify their rows, so that after a join GROUP BY name is as right as GROUP BY id.
+        identifies = any(
+            (node.key == "group" and len(self._entries) > 1) or (node.key == "select" and node.parent)
+            for node in nodes
+        )
         children = {column for owns, _ in self._keys for column in owns}
         for column in self._columns.values():
             is_name = identifies and isinstance(column.values[0], str) and column not in children

@@ -57,6 +57,7 @@ RIGHT = [  # a query, a part of it, and that part's replacement
     ),
 ]
 LUCKY = [
+    (f"{NAMES} GROUP BY name HAVING count(*) >= 2", ">=", ">"),
     (f"{NAMES} WHERE goals > 5", ">", ">="),
     (f"{NAMES} WHERE born < '2000-01-01'", "<", "<="),
     (f"{NAMES} WHERE strftime('%Y', born) > '2000'", ">", ">="),
