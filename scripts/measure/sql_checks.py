@@ -71,7 +71,10 @@ def check_reward(tasks: list[Expected], seed: int) -> Iterator[tuple[str, bool]]
                     if is_paid := bool(score_query(task, sql)):
                         print(f"paid ({kind}): {tree.sql('sqlite')}\n    {sql}")
                     yield from ((kind, is_paid), ("all mutations", is_paid))
-        if isinstance(tree, exp.Select) and len(tree.selects) > 1:
+        has_positions = any(
+            isinstance(one.parent, exp.Ordered | exp.Group) for one in tree.find_all(exp.Literal)
+        )
+        if isinstance(tree, exp.Select) and len(tree.selects) > 1 and not has_positions:
             swapped = tree.select(*(one.copy() for one in reversed(tree.selects)), append=False)
             yield "right: swapped columns", bool(score_query(task, swapped.sql("sqlite")))
         if tree.args.get("order"):

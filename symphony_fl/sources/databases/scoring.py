@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any
 
-from symphony_fl.learning.executors.sql import canonicalize_rows, parse, same_result
+from symphony_fl.learning.executors.sql import Database, canonicalize_rows, parse, same_result
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.executors.sql_guard import Row, SqlError
 from symphony_fl.learning.skills.sql.reward import agrees, agrees_on_variants, fits
@@ -51,7 +51,7 @@ class Expected:
 
 def score_query(expected: Expected, query: str) -> float:
     """Return the reward: 1 if a query gives the expected result, also on variants of the data where possible."""
-    if expected.sql in ("", query) or expected.schema.needs_stored_form(f"{expected.sql} {query}"):
+    if expected.sql in ("", query):
         return score_execution(expected, query)
     try:
         return float(
@@ -75,7 +75,11 @@ def score_execution(expected: Expected, query: str) -> float:
 def _is_equivalent(schema: Schema, gold: str, query: str) -> bool:
     """Return whether two queries agree on variants of the data. A group of completions often repeats a query."""
     keys = [(link.child, link.columns, link.parent, link.targets) for link in schema.links]
-    with schema.open() as database:
+    database = schema.open()
+    if schema.needs_stored_form(f"{gold} {query}"):  # then the variants hold that form too
+        database = Database.from_file(schema.file)
+        gold, query = (schema.rewrite(sql, schema.excluded) for sql in (gold, query))
+    with database:
         return agrees_on_variants(database, gold, query, replace(LIMITS, now=read_day()), keys)
 
 

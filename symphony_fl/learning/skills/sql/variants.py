@@ -89,7 +89,7 @@ class Variants:
             is_primary = self._entries[column.table].primary == [column.name]
             column.is_unique = is_primary or (column.is_distinct and (is_name or is_target))
         for node in nodes:
-            if isinstance(node, exp.Predicate | exp.SetOperation):
+            if isinstance(node, exp.Predicate | exp.Nullif | exp.SetOperation):
                 with suppress(SqlError):
                     self._add_constants(node)
         for owns, targets in self._keys:
@@ -220,7 +220,7 @@ class Variants:
                 near = _list_neighbours(column, constant)
                 if is_like and not _DAY.match(str(column.values[0])):
                     parts = str(constant).split("%")
-                    near = ["".join(parts), "x".join(parts)] if parts[1:] or not matches else []
+                    near = ["".join(parts), "x".join(parts), "x"] if parts[1:] or not matches else []
                 elif matches and len(near) == 1:
                     near = []
                 column.constants += matches + near + near[:1] * (4 if node.key == "eq" else 1)

@@ -217,3 +217,9 @@ def test_other_columns_decide_the_decimal_mark_and_units_are_reported(folder):
     assert run_query(schema, "SELECT sum(x) FROM t").rows == [(1500,)] and "row 2 is counted" in str(
         schema.notes
     )
+
+
+def test_a_query_that_reads_unix_times_itself_is_judged_on_variants(build):
+    expected = Expected(build(PARCELS), "?", "SELECT id FROM parcels WHERE created_at >= 1704067200")
+    queries = [expected.sql.replace(*pair) for pair in (("1704067200", "'2024-01-01'"), (">=", ">"))]
+    assert [score_query(expected, query) for query in queries] == [1, 0]
