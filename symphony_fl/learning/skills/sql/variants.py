@@ -26,6 +26,7 @@ Key = tuple[str, Sequence[str], str, Sequence[str | None]]
 
 _SIZES = (2, 4, 6, 9, 14)  # rows of a table
 _SCANNED_ROWS = 2000
+_PLACEHOLDERS: list[Cell] = [1, 2, 3]  # the values of an empty column
 _DAY = re.compile(r"\d{4}-\d\d-\d\d")
 
 
@@ -160,7 +161,7 @@ class Variants:
         affinity = "TEXT" if types == {str} else "REAL" if float in types else "NUMERIC"
         definition = f"{quote(name)} {affinity} COLLATE {collation}"
         column = _Column(
-            table, name, values or [1, 2, 3], definition, None in cells, len(values) == len(cells)
+            table, name, values or _PLACEHOLDERS, definition, None in cells, len(values) == len(cells)
         )
         if len(values) == 1:
             column.values += _list_neighbours(column, values[0])
@@ -238,7 +239,10 @@ def _list_neighbours(column: _Column, constant: Cell) -> list[Cell]:
             middle, step = (math.floor(float(text)), 1) if is_whole else (float(text), 0.5)
             numbers: list[Cell] = [middle, middle - step, middle + step]
             return [str(constant), *map(str, numbers[1:])] if isinstance(column.values[0], str) else numbers
-    return [constant]
+    is_numeric = column.values != _PLACEHOLDERS and not any(
+        isinstance(cell, str | bytes) for cell in column.values
+    )
+    return [] if is_numeric and isinstance(constant, str) else [constant]
 
 
 def _draw_cells(column: _Column, size: int, rng: random.Random) -> list[Cell]:
