@@ -141,8 +141,9 @@ def _collect(member: RunMember, recipe: Recipe, collector: Collector, history: H
 
 def describe_progress(recipe: Recipe, own: int, progress: Progress, history: History) -> str:
     """Return one line with the round and last scores of the member `own`, and every member's state."""
-    parts = [format_round(progress.round, 0 if recipe.open_ended else recipe.rounds)]
-    if (reward := history.metrics("train", progress.round, 0).get("reward/local")) is not None:
+    round = max(history.rounds("train"), default=0)
+    parts = [format_round(round, 0 if recipe.open_ended else recipe.rounds)]
+    if (reward := history.metrics("train", round, 0).get("reward/local")) is not None:
         parts.append(f"reward {reward:.3f}")
     name, metric = (
         ("accuracy", "accuracy/mean") if recipe.has_answers else ("held-out reward", "reward/held_out")
