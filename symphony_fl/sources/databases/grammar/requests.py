@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
+import numpy as np
+
 from symphony_fl.sources.databases.grammar.subjects import ORDERED, Subject, is_name
-from symphony_fl.sources.databases.grammar.wording import find_entry, join_words, pluralize
+from symphony_fl.sources.databases.grammar.wording import Wording, find_entry, join_words, pluralize
 from symphony_fl.sources.databases.names import is_label_column, quote_name
-from symphony_fl.sources.databases.schema import Column
+from symphony_fl.sources.databases.schema import Column, Schema
 from symphony_fl.sources.databases.shapes import NoQuery, choose
 
 Pair = tuple[str, str]
@@ -307,3 +309,11 @@ FORMS: dict[str, dict[Callable[[Subject], Pair], float]] = {
     },
 }
 """The forms of each shape, with their weights: roughly the percentages of people's questions about linked tables."""
+
+
+def compose_request(schema: Schema, table: str, shape: str, rng: np.random.Generator) -> Pair:
+    """Draw a question of a shape about a table, and its query in the short form. Raises NoQuery."""
+    wording, weights = Wording(schema, rng), np.array(list(FORMS[shape].values()))
+    form = list(FORMS[shape])[rng.choice(len(weights), p=weights / weights.sum())]
+    question, query = form(Subject(wording, table))
+    return wording.finish(question), query

@@ -291,8 +291,9 @@ class Subject:
 
     def _attach(self, column: Column, phrase: Callable[[str], str]) -> str:
         """Phrase a condition on the column's name; for a related table usually as `of shops with ...`."""
-        if column.table == self.table or self.wording.flip(0.25):
-            return phrase(self.name(column))
+        words = phrase(name := self.name(column))
+        if column.table == self.table or (name in words and self.wording.flip(0.25)):
+            return words
         owner = Subject(self.wording, column.table)
         owner.noun = self.roles.get(column.table, owner.noun)
         owner.conditions.append(Condition("", phrase(owner.name(column))))

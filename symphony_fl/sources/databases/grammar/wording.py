@@ -18,6 +18,7 @@ from symphony_fl.sources.databases.shapes import choose
 
 NUMBERS = "zero one two three four five six seven eight nine ten".split()
 _FILLERS = {"ref", "tbl", "dim", "fact", "data", "list", "info", "table"}  # in the names of tables
+_SUFFIXES = {"name", "code", "number", "address", "amount"}  # that people leave out
 _CHOICE, _RULE = re.compile(r"\[([^][]*)\]"), re.compile(r"<([\w ]+)>")
 
 
@@ -82,7 +83,8 @@ class Wording:
             spell_name(one.name).split() for one in self.schema.tables[column.table].columns if one != column
         ]
         rest = [word for word in words if make_singular(word) not in table]
-        if rest and rest not in others and self.flip(0.7):
+        is_clear = len(words) - len(rest) == len(table) or not any(set(rest) <= set(one) for one in others)
+        if rest and rest not in others and is_clear and self.flip(0.7):
             words = rest
         if len(words) == 3 and words[1] == "of" and words[0] not in ("number", "num") and self.flip(0.3):
             words = [words[2], words[0]]
@@ -111,7 +113,7 @@ class Wording:
         """At times drop a word or use a synonym, unless the result could mean one of the `others`."""
         varied, synonyms = list(words), load_phrases()["synonyms"]
         if len(words) > 1 and "of" not in words and self.flip(0.25):
-            del varied[choose(self.rng, [0, -1])]
+            del varied[-1 if words[-1] in _SUFFIXES else 0]
         for index, word in enumerate(varied):
             if word in synonyms and self.flip(0.2 if re.search("[aeiou].*[aeiouy]|^id", word) else 0.5):
                 varied[index] = self.expand(synonyms[word])
