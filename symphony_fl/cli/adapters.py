@@ -85,6 +85,8 @@ def chat(
         origin = f"; {'replaced' if reply.replaced else 'read in'} {reply.completion!r}"
         is_verbatim = reply.answer == reply.completion.strip()
         print(f"{reply.answer}  ({100 * reply.confidence:.0f} % sure{'' if is_verbatim else origin})")
+        if reply.unsure:
+            print("not sure: the candidates disagree, so check this answer")
         if isinstance(selected, PromptAnswer) and (details := selected.describe_answer(reply.answer)):
             print(details)
     return 0

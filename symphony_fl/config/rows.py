@@ -118,6 +118,18 @@ class RowsOptions(Options):
         "format of a database's prompts; auto, which `symphony train` sets, shows up to 64 columns whole, infers keys "
         "from values, and converts blanks and Unix times; words shows up to 24 columns that match the question",
     )
+    grammar: Literal["templates", "composed"] = option(
+        "templates",
+        "generated questions about a database; composed adds nested queries, set operations and HAVING, leaves the "
+        "joins to a program, and needs `candidates`",
+    )
+    candidates: int = option(
+        0,
+        "queries per answer that are sampled, completed from the schema and run, to vote by their results; "
+        "0: one query, as written",
+        low=0,
+        high=32,
+    )
     exclude: list[str] = option(
         [],
         "tables and columns of a database that are never read, as TABLE or TABLE.COLUMN, with * for any text",

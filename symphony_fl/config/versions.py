@@ -104,6 +104,8 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "linking": "words",
         "exclude": [],
         "reveal": [],
+        "grammar": "templates",
+        "candidates": 0,
     },
 }
 

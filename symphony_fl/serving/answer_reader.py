@@ -45,6 +45,7 @@ class Prediction:
     sql : for a database, the query as it was run: in the server's dialect, and with any conversion of columns.
     columns, rows : its result. `rows` is None if no query ran.
     error : the reason why the query failed.
+    unsure : whether under half of the votes went to the answer; `confidence` is then their share.
     """
 
     answer: str
@@ -56,6 +57,7 @@ class Prediction:
     columns: tuple[str, ...] = ()
     rows: list[tuple[Any, ...]] | None = field(default=None, hash=False)
     error: str = ""
+    unsure: bool = False
 
 
 class AnswerReader:

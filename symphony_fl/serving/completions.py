@@ -16,7 +16,7 @@ from symphony_fl.learning.prompts.context import prompt_tokens
 from symphony_fl.learning.prompts.markers import decode_texts
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.stop_strings import is_stopped, trim_unsettled
-from symphony_fl.learning.rl.sampling import generate
+from symphony_fl.learning.rl.sampling import generate_answers
 from symphony_fl.learning.skills.text import reopen_thoughts
 from symphony_fl.learning.skipped import Unusable
 from symphony_fl.requests.aggregation import Completion
@@ -96,7 +96,11 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
         index, choice = rows[row]
         job = jobs[index]
         # A reasoning tag that the prompt opened may still be prepended to the text.
-        if job.chat.stream and job.reader is None and not reopen_thoughts(job.prompt.text, ""):
+        if (
+            job.chat.stream
+            and not (job.reader or job.prompt.vote)
+            and not reopen_thoughts(job.prompt.text, "")
+        ):
             text = trim_unsettled(decode(ids), job.prompt.stop)
             if len(text) > len(drafts[index][choice]):
                 drafts[index][choice] = text
@@ -105,7 +109,7 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
             late.add(index)
         return index in late
 
-    rollout = generate(
+    rollout = generate_answers(
         policy.forward(train=False),
         tokenizer,
         [jobs[index].prompt for index, _ in rows],

@@ -67,6 +67,7 @@ class Outcome:
     replaced: int = 0
     first_replaced: list[str] = field(default_factory=list)
     failed: int = 0  # queries
+    unsure: int = 0
 
     def add(self, location: str, prediction: Prediction, *, is_label: bool) -> None:
         """Count a row, with its problem and `location` if it has no answer, or else with its label if `is_label`."""
@@ -86,6 +87,8 @@ class Outcome:
         """Yield one warning per reason, and one about replaced answers."""
         for problem, locations in self.problems.items():
             yield f"warning: no prediction for {_list_rows(locations, self.unanswered[problem])}: {problem}"
+        if self.unsure:
+            yield f"warning: not sure of {self.unsure:,} answers, whose confidence is under 0.5; check them"
         if self.failed:
             yield f"warning: {self.failed:,} of the queries gave no result; the last column has each reason"
         if self.replaced:
@@ -167,6 +170,7 @@ def predict_file(
                     yield cells | dict.fromkeys([answer, confidence, *results])
                 else:
                     result = _format_result(prediction, output.suffix.lower())
+                    outcome.unsure += prediction.unsure
                     outcome.failed += bool(result[-1])
                     yield cells | {
                         answer: prediction.answer,

@@ -26,7 +26,7 @@ from symphony_fl.data.values import is_conversation
 from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
-from symphony_fl.learning.rl.sampling import complete_greedily
+from symphony_fl.learning.rl.sampling import complete_greedily, decode_completions
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skipped import LogitsNotFinite
 from symphony_fl.requests.aggregation import describe_replaced
@@ -40,6 +40,7 @@ from symphony_fl.storage.folders import named_run, symphony_folder
 
 __all__ = ["SAMPLE_ROWS", "HasFolder", "Prediction", "Predictor", "load"]
 
+MIN_SUPPORT = 0.5  # of the votes
 SAMPLE_ROWS = 200  # that decide how columns are read
 
 logger = logging.getLogger(__name__)
@@ -207,6 +208,7 @@ class Predictor:
         """
         skips: Counter[str] = Counter()
         reader = self.reader if constrain else AnswerReader(self.recipe, None)
+        prompts = prompts if constrain else [replace(prompt, vote=None) for prompt in prompts]
         predictions: dict[int, Prediction] = {}
         for batch, rollout in complete_greedily(
             policy.forward(train=False),
@@ -221,6 +223,12 @@ class Predictor:
             confidences = rollout.logprobs.sum(1).exp().tolist() if is_label else rollout.confidences()
             for index, text, confidence in zip(batch, rollout.texts, confidences, strict=True):
                 predictions[index] = reader.read(policy, prompts[index], text, confidence)
+            for row, support in rollout.support.items():
+                index, ids = batch[row], rollout.completion_ids[row : row + 1]
+                (written,) = decode_completions(policy.base.tokenizer, [prompts[index]], ids)
+                predictions[index] = replace(
+                    predictions[index], completion=written, unsure=support < MIN_SUPPORT
+                )
         problem = f"the prompt and its answer exceed the model's context of {policy.base.context} tokens"
         if skips[LogitsNotFinite.name]:
             cause = "the model's logits are not finite"

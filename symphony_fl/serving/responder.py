@@ -77,7 +77,9 @@ class Responder:
             reader = AnswerReader(self.recipe, get_skill(task.skill))
             jobs.append(
                 Job(
-                    replace(prompt, stop=(*prompt.stop, *chat.stop)),
+                    replace(
+                        prompt, stop=(*prompt.stop, *chat.stop), vote=prompt.vote if chat.constrain else None
+                    ),
                     max(self.recipe.learner.max_new_tokens, get_skill(task.skill).max_new_tokens),
                     chat,
                     order.deadline,

@@ -8,10 +8,10 @@ steps. The end-of-sequence token and the token limit also apply.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from symphony_fl.learning.skills import Task, get_skill
-from symphony_fl.learning.skills.base import ProposingSkill, Stop
+from symphony_fl.learning.skills.base import ProposingSkill, Stop, Vote
 
 
 @dataclass(frozen=True)
@@ -27,6 +27,7 @@ class Prompt:
     whole: bool = False
     thinks: bool = False
     prefill: str = ""
+    vote: Vote | None = field(default=None, compare=False)  # applies to answers, not to training samples
 
 
 def as_prompt(prompt: Prompt | str) -> Prompt:

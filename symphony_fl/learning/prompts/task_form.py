@@ -61,13 +61,14 @@ class TaskForm:
             The model has no chat template, or its template rejects the messages.
         """
         skill = get_skill(task.skill)
+        vote = skill.build_vote(task) if isinstance(skill, PromptAnswer) else None
         if not self.chat:
             *earlier, last = (
                 skill.chat(task) if isinstance(skill, PromptAnswer) else [{"content": task.prompt}]
             )
             turns = [*history, *((message["role"], message["content"]) for message in earlier)]
             lines = [text if role == "system" else f"{role.title()}: {text}" for role, text in turns]
-            return replace(task_prompt(task), text="\n\n".join([*lines, last["content"]]))
+            return replace(task_prompt(task), text="\n\n".join([*lines, last["content"]]), vote=vote)
         assert isinstance(skill, ChatSkill)  # check_recipe sees to it
         if isinstance(skill, PromptAnswer) and (written := self.read_rendered(base, task)):
             return Prompt(written, skill.chat_stop, whole=True)
@@ -88,7 +89,7 @@ class TaskForm:
             text = append_prefill(text, own)
         elif skill.skips_reasoning:
             text = close_reasoning(text)
-        return replace(prompt, text=text, stop=skill.chat_stop, prefill=prefill)
+        return replace(prompt, text=text, stop=skill.chat_stop, prefill=prefill, vote=vote)
 
     def read_rendered(self, base: Base | TextModel, task: Task) -> str:
         """Return the prompt of a dataset row that is already in this model's chat template, or else an empty string.

@@ -17,9 +17,10 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
-from itertools import accumulate
+from itertools import accumulate, pairwise
+from typing import Any
 
 import torch
 
@@ -45,6 +46,7 @@ from symphony_fl.learning.step_hook import run_step_hook
 
 logger = logging.getLogger(__name__)
 
+VOTE_TEMPERATURE = 0.8
 TOKENS_PER_BATCH = 16384  # of greedy decoding, so that callers can report progress
 
 Observer = Callable[[int, list[int]], bool]
@@ -64,6 +66,7 @@ class Rollout:
     logprobs : float32 [B, T], of the sampled token under the sampling policy at its temperature (of a greedy token:
         at temperature 1); 0 where masked.
     texts : the completions without special tokens, up to their stop strings.
+    support : by row, the share of the votes for an answer that a vote chose; its text is then that answer.
     """
 
     prompt_ids: torch.Tensor
@@ -72,6 +75,7 @@ class Rollout:
     completion_mask: torch.Tensor
     logprobs: torch.Tensor
     texts: list[str]
+    support: dict[int, float] = field(default_factory=dict)
 
     def list_completion_ids(self) -> list[list[int]]:
         """Return the token ids of each completion, without padding."""
@@ -79,9 +83,9 @@ class Rollout:
         return [ids[:length] for ids, length in zip(self.completion_ids.tolist(), lengths, strict=True)]
 
     def confidences(self) -> list[float]:
-        """Return each completion's confidence: the geometric mean probability of its tokens."""
+        """Return each completion's confidence: its `support`, or the geometric mean probability of its tokens."""
         mean_B = self.logprobs.sum(1) / self.completion_mask.sum(1)
-        return [min(1.0, confidence) for confidence in mean_B.exp().tolist()]
+        return [self.support.get(row, min(1.0, mean)) for row, mean in enumerate(mean_B.exp().tolist())]
 
 
 def generate(
@@ -95,6 +99,7 @@ def generate(
     end_ids: Sequence[int] = (),
     top_p: float = 1.0,
     observe: Observer | None = None,
+    greedy_rows: Sequence[int] = (),
 ) -> Rollout:
     """Complete each prompt until the end of sequence, one of its stop strings, or ``max_new_tokens``.
 
@@ -102,6 +107,7 @@ def generate(
     (`Base.end_ids`). ``temperature`` 0 is greedy and needs no seed. The model is used in the mode (train or eval) it is
     in. With one seed per row, a row's sample does not depend on the others. ``top_p`` restricts sampling to the most
     probable tokens with that total probability; log-probabilities remain those of the whole distribution.
+    ``greedy_rows`` take the most probable tokens at any temperature.
 
     Raises
     ------
@@ -123,6 +129,9 @@ def generate(
         uniforms_BT = to_fixed_point(uniforms(len(prompts), max_new_tokens, temperature, seed).numpy()).to(
             forward.device
         )
+        choose = partial(_choose, temperature, top_p)
+        if greedy_rows:
+            uniforms_BT[list(greedy_rows)], choose = -1, partial(_choose_mixed, temperature, top_p)
         prompt_ids, prompt_mask, source_B = encode_prompts(tokenizer, parsed_prompts, forward.device)
         ends = torch.tensor([tokenizer.eos_token_id, *end_ids])
         _check_length(prompt_ids.shape[1], max_new_tokens, forward.context)
@@ -138,7 +147,7 @@ def generate(
                     forward,
                     tokens.select(rows),
                     uniforms_BT[rows],
-                    partial(_choose, temperature, top_p),
+                    choose,
                     ends,
                     stops,
                     observe and partial(_observe_rows, observe, range(len(ids))[rows]),
@@ -149,6 +158,37 @@ def generate(
         raise LogitsNotFinite("the model's logits are not finite")
     texts = decode_completions(tokenizer, parsed_prompts, ids)
     return Rollout(tokens.prompt_ids, tokens.prompt_mask, ids, mask, logprobs, texts)
+
+
+def generate_answers(
+    forward: Forward, tokenizer: Tokenizer, prompts: Sequence[Prompt], **options: Any
+) -> Rollout:
+    """Run `generate`, and let each prompt's `vote` choose its answer.
+
+    At temperature 0, the candidates are the greedy completion and samples with fixed seeds, so an answer does not
+    depend on its batch. At any other temperature, the one sample is the only candidate.
+    """
+    if not any(prompt.vote for prompt in prompts):
+        return generate(forward, tokenizer, prompts, **options)
+    counts = [
+        prompt.vote.candidates if prompt.vote and not options["temperature"] else 1 for prompt in prompts
+    ]
+    starts, owners = [0, *accumulate(counts)], [row for row, count in enumerate(counts) for _ in range(count)]
+    if not options["temperature"]:
+        seeds = [seed for count in counts for seed in range(count)]
+        options |= {"temperature": VOTE_TEMPERATURE, "seed": seeds, "greedy_rows": starts[:-1]}
+    if observe := options.get("observe"):
+        options["observe"] = lambda row, ids: observe(owners[row], ids)
+    drawn = generate(forward, tokenizer, [prompts[row] for row in owners], **options)
+    rows, texts, support = starts[:-1], [drawn.texts[start] for start in starts[:-1]], dict[int, float]()
+    for row, (start, end) in enumerate(pairwise(starts)):
+        if vote := prompts[row].vote:
+            winner, texts[row], support[row] = vote.choose(drawn.texts[start:end])
+            rows[row] += winner
+    ids, mask = drawn.completion_ids[rows], drawn.completion_mask[rows]
+    return Rollout(
+        drawn.prompt_ids[rows], drawn.prompt_mask[rows], ids, mask, drawn.logprobs[rows], texts, support
+    )
 
 
 def decode_completions(tokenizer: Tokenizer, prompts: Sequence[Prompt], ids: torch.Tensor) -> list[str]:
@@ -215,7 +255,7 @@ def complete_greedily(
         size = max(1, sum(rows * width <= TOKENS_PER_BATCH for rows, width in enumerate(widths, 1)))
         batch, indices = indices[:size], indices[size:]
         try:
-            rollout = generate(
+            rollout = generate_answers(
                 forward,
                 tokenizer,
                 [prompts[index] for index in batch],
@@ -411,6 +451,17 @@ def _choose(
     logprobs = torch.log_softmax(logits / temperature if temperature > 0 else logits, dim=1)
     token = logits.argmax(dim=1) if temperature == 0 else draw_tokens(_keep_nucleus(logprobs, top_p), uniform)
     return token, logprobs.gather(1, token.unsqueeze(1)).squeeze(1)
+
+
+def _choose_mixed(
+    temperature: float, top_p: float, logits: torch.Tensor, uniform: torch.Tensor
+) -> tuple[torch.Tensor, torch.Tensor]:
+    """Choose as `_choose` does, but greedily in the rows whose ``uniform`` is negative."""
+    sampled, greedy = (
+        _choose(temperature, top_p, logits, uniform.clamp(min=0)),
+        _choose(0, 1, logits, uniform),
+    )
+    return torch.where(uniform < 0, greedy[0], sampled[0]), torch.where(uniform < 0, greedy[1], sampled[1])
 
 
 def _keep_nucleus(logprobs: torch.Tensor, top_p: float) -> torch.Tensor:

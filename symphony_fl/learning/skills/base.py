@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal, Protocol, runtime_checkable
 
@@ -63,6 +63,14 @@ class Task:
     difficulty: int = 1
     origin: str = "generated"
     example: Example | None = field(default=None, compare=False, repr=False)
+
+
+@dataclass(frozen=True)
+class Vote:
+    """A choice among ``candidates`` completions. ``choose`` returns the winner's index, its answer and its support."""
+
+    candidates: int
+    choose: Callable[[Sequence[str]], tuple[int, str, float]]
 
 
 @dataclass(frozen=True)

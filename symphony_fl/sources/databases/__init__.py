@@ -10,5 +10,6 @@ phrases.py    a generated query as an English question; generator.py: checked qu
 scoring.py    comparison of a completion's result with the expected one
 questions.py  an owner's questions, with their SQL or their results
 answers.py    execution of an answer on the live data
+grammar/      composed questions; resolver.py: their joins and names; voting.py: the choice among queries
 source.py     the kind; skill.py: its skill; results.py: a query's rows as text; selfplay/: its proposer
 """

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from functools import lru_cache
 
 import numpy as np
@@ -15,10 +16,10 @@ from symphony_fl.learning.skills.base import is_reserved
 from symphony_fl.learning.skills.datasets.row_sets import Partition
 from symphony_fl.sources.databases.linking import describe_tables
 from symphony_fl.sources.databases.phrases import Phraser
-from symphony_fl.sources.databases.queries import Query
+from symphony_fl.sources.databases.queries import ComposedQuery, Query
 from symphony_fl.sources.databases.schema import Schema
 from symphony_fl.sources.databases.scoring import LIMITS
-from symphony_fl.sources.databases.shapes import SHAPES, NoQuery, QueryBuilder, choose
+from symphony_fl.sources.databases.shapes import PRIORS, SHAPES, NoQuery, QueryBuilder, choose
 
 MAX_QUERY_CHARS = 240
 _DRAWS = 2000  # of a query before its shape counts as impossible; most fail before they are run
@@ -32,7 +33,7 @@ class Draft:
 
     schema: Schema
     shape: str
-    query: Query
+    query: Query | ComposedQuery
     question: str
 
     def to_row(self) -> dict[str, str]:
@@ -55,6 +56,15 @@ class Generator:
     schema: Schema
     tables: tuple[str, ...]
     shapes: tuple[str, ...]
+    composes: bool = False
+
+    @property
+    def priors(self) -> dict[str, float]:
+        """The relative frequency of each shape."""
+        from symphony_fl.sources.databases.grammar.requests import FORMS  # loads sqlglot
+
+        is_composed = self.composes and self.schema.links
+        return {shape: sum(forms.values()) for shape, forms in FORMS.items()} if is_composed else PRIORS
 
     def draw(self, rng: np.random.Generator, shape: str) -> Draft:
         """Generate a training query of a shape (a key of `SHAPES`), never one reserved for evaluation.
@@ -81,28 +91,47 @@ class Generator:
         """
         runs = 0
         for _ in range(draws):
+            query: Query | ComposedQuery
             try:
-                query = SHAPES[shape](
-                    QueryBuilder(self.schema, self.schema.tables[choose(rng, self.tables)], rng)
-                )
+                table, question = choose(rng, self.tables), ""
+                # The grammar needs a noun for the rows, and people mostly look values up in a table without links.
+                can_compose = self.composes and re.match(r"[^\W\d_]{3}\D*$", table)
+                if can_compose and (self.schema.graph[table] or rng.random() < 0.5):
+                    question, query, *variants = self._compose(rng, table, shape)
+                else:
+                    query = SHAPES[shape](QueryBuilder(self.schema, self.schema.tables[table], rng))
+                    variants = list(map(query.to_sql, ("ASC", "DESC") if query.direction else ("",)))
             except NoQuery:
                 continue
             if len(sql := query.to_sql()) > MAX_QUERY_CHARS or not accepts(sql):
                 continue
-            if self._is_informative(query):
-                return Draft(self.schema, shape, query, Phraser(self.schema, query, rng).write())
+            if self._is_informative(variants):
+                question = Phraser(self.schema, query, rng).write() if isinstance(query, Query) else question
+                return Draft(self.schema, shape, query, question)
             if (runs := runs + 1) == _RUNS:
                 break
         return None
 
-    def _is_informative(self, query: Query) -> bool:
-        """Run a query and return whether it gives more than NULLs or a lone 0, whatever the order of ties."""
+    def _compose(self, rng: np.random.Generator, table: str, shape: str) -> tuple[str, ComposedQuery, str]:
+        """Draw a question of the grammar, its query, and that as plain SQL. Raises NoQuery."""
+        from sqlglot import exp, parse_one
+
+        from symphony_fl.sources.databases.grammar.requests import compose_request
+        from symphony_fl.sources.databases.resolver import resolve_query
+
+        question, sql = compose_request(self.schema, table, shape, rng)
+        tree, resolved = parse_one(sql, read="sqlite"), resolve_query(self.schema, sql)
+        values = tuple(
+            one.name for one in tree.find_all(exp.Literal) if isinstance(one.parent, exp.Predicate)
+        )
+        anchors = [self.schema.tables[one.name].columns[0] for one in tree.find_all(exp.Table)]
+        return question, ComposedQuery(table, sql, (*anchors, *resolved.columns), values), resolved.sql
+
+    def _is_informative(self, variants: Sequence[str]) -> bool:
+        """Return whether a query's variants all give the same result, which is more than NULLs or a lone 0."""
         try:
             with self.schema.open() as database:
-                rows, *others = (
-                    database.query(self.schema.limit_rows(query.to_sql(ties)), LIMITS)
-                    for ties in (("ASC", "DESC") if query.direction else ("",))
-                )
+                rows, *others = (database.query(self.schema.limit_rows(sql), LIMITS) for sql in variants)
         except SqlError:
             return False
         has_values = any(cell is not None for row in rows for cell in row) and rows != [(0,)]
@@ -110,29 +139,36 @@ class Generator:
 
 
 @lru_cache(maxsize=256)
-def divide_database(schema: Schema, shapes: tuple[str, ...], partition: Partition) -> list[Generator]:
+def divide_database(
+    schema: Schema, shapes: tuple[str, ...], partition: Partition, composes: bool = False
+) -> list[Generator]:
     """Return a query generator per agent, or a single one for all, limited to the shapes that its tables allow.
 
     A `column` partition divides the shapes or, by `table`, the groups of linked tables. Raises DataError.
     """
     tables = tuple(name for name, table in schema.tables.items() if table.size)
+    whole = Generator(schema, tables, shapes, composes)
     if partition.method != "column":
-        return [_build_generator(schema, tables, shapes)]
+        return [_limit_shapes(whole)]
     if partition.column == "table":
         groups = partition_rows([schema.groups[name][0] for name in tables], partition.agents, "column")
-        return [_build_generator(schema, tuple(tables[index] for index in group), shapes) for group in groups]
-    shapes = _build_generator(schema, tables, shapes).shapes
+        return [
+            _limit_shapes(replace(whole, tables=tuple(tables[index] for index in group))) for group in groups
+        ]
+    shapes = _limit_shapes(whole).shapes
     if len(shapes) < partition.agents:
         raise DataError(f"has queries of {len(shapes)} shapes, too few for {partition.agents} agents")
-    return [Generator(schema, tables, shapes[agent :: partition.agents]) for agent in range(partition.agents)]
+    return [replace(whole, shapes=shapes[agent :: partition.agents]) for agent in range(partition.agents)]
 
 
-def _build_generator(schema: Schema, tables: tuple[str, ...], shapes: tuple[str, ...]) -> Generator:
+def _limit_shapes(generator: Generator) -> Generator:
     """Return a generator of only those shapes for which the tables yield a query. Raises DataError if none does."""
-    possible = list(filter(Generator(schema, tables, shapes).probe, shapes))
+    possible = list(filter(generator.probe, generator.shapes))
     if not possible:
-        raise DataError(f"has no table with rows that allow queries of the shapes {', '.join(shapes)}")
-    return Generator(schema, tables, tuple(possible))
+        raise DataError(
+            f"has no table with rows that allow queries of the shapes {', '.join(generator.shapes)}"
+        )
+    return replace(generator, shapes=tuple(possible))
 
 
 def _is_trainable(sql: str) -> bool:

@@ -47,6 +47,11 @@ class Query:
         named = (*self.selected, self.argument, self.order, *(one.column for one in self.filters))
         return [column for column in named if column is not None]
 
+    @property
+    def values(self) -> list[Cell]:
+        """The values of the filters."""
+        return [value for condition in self.filters for value in condition.values]
+
     def to_sql(self, ties: str = "") -> str:
         """Return the query as SQL. `ties`, ASC or DESC, orders rows with the same sort key by their first column."""
         plain = ", ".join(map(self._format_column, self.selected))
@@ -92,3 +97,17 @@ class Query:
         if condition.column.has_times and condition.values:  # the values are days
             name = f"date({name})"
         return f"{name} {condition.operator} {literals}".rstrip()
+
+
+@dataclass(frozen=True)
+class ComposedQuery:
+    """A query of `grammar/` in its short form, with the columns and the values that it names."""
+
+    table: str
+    sql: str
+    columns: tuple[Column, ...]
+    values: tuple[Cell, ...]
+
+    def to_sql(self) -> str:
+        """Return the short form."""
+        return self.sql

@@ -170,11 +170,12 @@ class _Scope:
         ):
             return None
         outer = self.outer
-        while (
-            outer and not alias and isinstance(node.parent, exp.Binary) and not node.parent.find(exp.Literal)
-        ):
-            if name := outer._find_alias(node.table):  # noqa: SLF001
-                return name, find_column(self.schema, (outer.aliases[name],), node.name)
+        is_compared = isinstance(node.parent, exp.Binary) and not node.parent.find(exp.Literal)
+        while outer and not alias and is_compared:  # a correlation that the model wrote
+            for name, table in outer.aliases.items():
+                is_meant = name.lower() == node.table.lower() if node.table else not is_own
+                if is_meant and self._has_column(table, node.name):
+                    return name, find_column(self.schema, (table,), node.name)
             outer = outer.outer
         if (
             node.this.quoted

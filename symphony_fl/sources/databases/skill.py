@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from dataclasses import KW_ONLY, dataclass
+from dataclasses import KW_ONLY, dataclass, replace
 from functools import cached_property, lru_cache
 from pathlib import Path
 from statistics import fmean
@@ -18,7 +18,7 @@ from symphony_fl.data.errors import DataError
 from symphony_fl.data.examples import Example
 from symphony_fl.data.tables import Table
 from symphony_fl.data.templates import parse_template
-from symphony_fl.learning.skills.base import SkillError, Task, check_difficulty, is_reserved
+from symphony_fl.learning.skills.base import SkillError, Task, Vote, check_difficulty, is_reserved
 from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer, QueryResult
 from symphony_fl.learning.skills.datasets.row_sets import Partition, RowSet, RowSource, split_rows
 from symphony_fl.learning.skills.sql.text2sql import extract_query
@@ -60,6 +60,8 @@ class DatabaseSkill(PromptAnswer):
     questions: str = ""
     shapes: tuple[str, ...] = ()
     reading: Reading = DEFAULT_READING
+    composes: bool = False
+    candidates: int = 0
     reads_source, fixed_options = True, ("metric", "template")
 
     @property
@@ -78,7 +80,7 @@ class DatabaseSkill(PromptAnswer):
     def generator(self) -> Generator:
         """The generator of this agent's tables and shapes. Raises SkillError."""
         with self._naming_errors(f"{self.path}: "):
-            shares = divide_database(self.schema, self.shapes or tuple(SHAPES), self.partition)
+            shares = divide_database(self.schema, self.shapes or tuple(SHAPES), self.partition, self.composes)
         return shares[self.agent % len(shares)]
 
     def load_rows(self, progress: Progress | None = None) -> RowSet:
@@ -178,9 +180,13 @@ class DatabaseSkill(PromptAnswer):
     def request(self, text: str) -> Task:
         """Return a task without an answer for a user's question, with the relevant schema in its prompt."""
         question = " ".join(self.extract_input(text).split())
-        return Task(
-            self.name, self._render(describe_tables(self.schema, question), question), "", origin="requested"
-        )
+        prompt = self._render(describe_tables(self.schema, question), question)
+        row = {
+            "database": self.path,
+            "question": question,
+            "result": "[]",
+        }  # the registered skill may be another agent's
+        return Task(self.name, prompt, "", origin="requested", example=Example(0, prompt, (), (), row))
 
     def describe_answer(self, answer: str) -> str:
         """Run a query, and return its first rows or its failure."""
@@ -204,7 +210,24 @@ class DatabaseSkill(PromptAnswer):
 
     def verify(self, task: Task, completion: str) -> float:
         """Run the completion's query, and return 1 if it has the expected result, and not by luck; else 0."""
-        return score_query(self.find_expected(task), extract_query(completion))
+        expected, query = self.find_expected(task), extract_query(completion)
+        if self.candidates:
+            from symphony_fl.sources.databases.resolver import resolve_query  # loads sqlglot
+
+            query = resolve_query(expected.schema, query).sql
+            if expected.is_generated:
+                expected = replace(expected, sql=resolve_query(expected.schema, expected.sql).sql)
+        return score_query(expected, query)
+
+    def build_vote(self, task: Task) -> Vote | None:
+        """Return a vote among `candidates` queries, by their results on the task's database."""
+
+        def choose(completions: Sequence[str]) -> tuple[int, str, float]:
+            from symphony_fl.sources.databases.voting import choose_query
+
+            return choose_query(self.find_expected(task).schema, completions)
+
+        return Vote(self.candidates, choose) if self.candidates else None
 
     def score(
         self,

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from symphony_fl.training.duration import Costs
 
 QUERY_TOKENS = 96
-_READING = ("linking", "exclude", "reveal")
+_INHERITED = ("linking", "exclude", "reveal", "grammar", "candidates")
 _ROW_OPTIONS = {"metric", "prompt", "answer", "template", "rewards", "documents", "split", "config", "kind"}
 _PARTITIONS = (("iid", ""), ("column", "table"), ("column", "shape"))
 
@@ -50,9 +50,9 @@ class Databases(Source):
 
     name, noun = "databases", "a database (metric sql)"
     proposers = (QueriesOptions,)
-    own_options = ("questions", "shapes", "writer", *_READING)
+    own_options = ("questions", "shapes", "writer", *_INHERITED)
     unused_options = ("documents", "labels", "layout")
-    exported_options = ("name", "metric", "template", "max_new_tokens", "stop", "multiline", *_READING)
+    exported_options = ("name", "metric", "template", "max_new_tokens", "stop", "multiline", *_INHERITED)
     template_fields = ("tables", "question")
     is_generated = True
 
@@ -79,7 +79,7 @@ class Databases(Source):
         return bool(databases)
 
     def prepare_options(self, options: Values, earlier: RowsOptions | None) -> Values:
-        inherited = earlier.model_dump(include=set(_READING)) if earlier else {"linking": "auto"}
+        inherited = earlier.model_dump(include=set(_INHERITED)) if earlier else {"linking": "auto"}
         return inherited | options | self.selector
 
     def read(self, rows: RowsOptions, earlier: RowsOptions | None, report: Report) -> None:
@@ -103,6 +103,7 @@ class Databases(Source):
         has_columns = rows.test or rows.questions or not (rows.source or rows.files)
         for key in ("prompt", "answer"):
             yield key, has_columns, "names a column of --questions or --test, but there is neither"
+        yield "grammar", rows.candidates, "its queries leave out the joins; set tasks.rows.candidates=8"
         are_known = len(set(rows.shapes) & set(SHAPES)) == len(rows.shapes)
         yield "shapes", are_known, f"must be distinct names among {', '.join(SHAPES)}"
         fix = "a database can be divided only by column:table or column:shape; with iid, agents share its tables"
@@ -130,6 +131,7 @@ class Databases(Source):
 
     def build_skill(self, recipe: Recipe, rows: RowsOptions, **fields: Any) -> DatabaseSkill:
         fields["template"] = rows.template or choose_template(chat=recipe.tasks.prompt == "chat")
+        fields |= {"composes": rows.grammar == "composed", "candidates": rows.candidates}
         return DatabaseSkill(
             questions=rows.questions, shapes=tuple(rows.shapes), reading=_build_reading(rows), **fields
         )

@@ -11,7 +11,7 @@ from symphony_fl.sources.databases.resolver import resolve_query
 from symphony_fl.sources.databases.schema import Schema
 from symphony_fl.sources.databases.scoring import LIMITS
 
-GUESS_WEIGHT = 0.5  # of a vote, per name that the resolver guessed
+GUESS_WEIGHT = 0.45  # of a vote, per name that the resolver guessed; guesses alone never give a majority
 EMPTY_WEIGHT = 0.3  # wrong queries agree on an empty result by accident
 
 

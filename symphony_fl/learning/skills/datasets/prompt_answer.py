@@ -24,7 +24,7 @@ from symphony_fl.data.examples import Example, RoleCheck
 from symphony_fl.data.tables import DataError
 from symphony_fl.data.templates import parse_template, split_template
 from symphony_fl.learning.skills.answers import score_answer, score_fields
-from symphony_fl.learning.skills.base import SkillError, Task, check_difficulty, is_reserved
+from symphony_fl.learning.skills.base import SkillError, Task, Vote, check_difficulty, is_reserved
 from symphony_fl.learning.skills.datasets.row_sets import (
     LENGTH_LEVELS,
     Partition,
@@ -339,6 +339,10 @@ class PromptAnswer:
         An empty question declines the request.
         """
         return question, ""
+
+    def build_vote(self, task: Task) -> Vote | None:
+        """Return the vote that chooses a task's answer; None for the greedy completion."""
+        return None
 
     def describe_answer(self, answer: str) -> str:
         """Return text to show below an answer, such as the rows that a query returns."""

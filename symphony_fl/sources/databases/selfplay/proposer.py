@@ -28,7 +28,6 @@ from symphony_fl.learning.tasks.curriculum import learnability
 from symphony_fl.sources.databases.generator import Draft
 from symphony_fl.sources.databases.names import contains_words, spell_cell, split_words
 from symphony_fl.sources.databases.selfplay.writers import Writer
-from symphony_fl.sources.databases.shapes import PRIORS
 from symphony_fl.sources.databases.skill import LEVELS, DatabaseSkill
 
 MAX_QUESTION_CHARS = 300
@@ -86,7 +85,7 @@ class QueryProposer:
         the prior alone.
         """
         priors = {
-            (skill.name, LEVELS[shape]): PRIORS[shape]
+            (skill.name, LEVELS[shape]): skill.generator.priors[shape]
             for skill in self.skills
             for shape in skill.generator.shapes
         }
@@ -150,5 +149,5 @@ def find_question_fault(draft: Draft) -> str:
     text, words = draft.question, split_words(draft.question)
     if not words or len(text) > MAX_QUESTION_CHARS or not text.isprintable() or "SELECT " in text:
         return "invalid"
-    values = [spell_cell(value) for condition in draft.query.filters for value in condition.values]
+    values = map(spell_cell, draft.query.values)
     return "" if all(contains_words(words, split_words(value)) for value in values) else "missing_value"
