@@ -132,7 +132,7 @@ def describe_task(recipe: Recipe) -> dict[str, str]:
 def differs_beyond_labels(draft: Recipe, final: Recipe) -> bool:
     """Return whether the recipes differ in more than the labels, their list in the template and the token limits."""
     before, after = draft.tasks.rows[0], final.tasks.rows[0]
-    template = before.template.replace(*(escape(", ".join(rows.labels)) for rows in (before, after)))
+    template = before.template.replace(escape(", ".join(before.labels)), escape(", ".join(after.labels)))
     expected = _change_rows(
         draft, labels=after.labels, template=template, max_new_tokens=after.max_new_tokens
     )

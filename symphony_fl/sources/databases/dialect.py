@@ -41,7 +41,7 @@ _NUMBERS = {
 class _Verbatim(SQLite):
     """SQLite, with the arguments of date functions as they are written."""
 
-    class Parser(SQLite.Parser):
+    class Parser(SQLite.Parser):  # type: ignore[valid-type,misc]
         FUNCTIONS: ClassVar = {
             name: build for name, build in SQLite.Parser.FUNCTIONS.items() if name.lower() not in _DATES
         }
@@ -138,7 +138,7 @@ def _translate_node(node: Any, schema: Schema, limits: SqlLimits) -> Any:
         case exp.JSONExtract() | exp.JSONExtractScalar():
             text = exp.JSONExtractScalar(this=exp.cast(node.this, "json"), expression=node.expression)
             is_number = isinstance(node.parent, exp.Sum | exp.Avg) or any(
-                one.is_number for one in node.parent.iter_expressions()
+                one.is_number for one in (node.parent or node).iter_expressions()
             )
             return exp.cast(text, "decimal") if is_number else text
         case exp.Select():

@@ -134,7 +134,7 @@ def _convert_column(
     `texts` has each one's first row, for messages. Of the decimal `marks`, the first decides ambiguous numbers.
     """
     filled = [text for text in texts if text.lower() not in _MISSING]
-    numbers = [partial(_read_number, mark, other) for mark, other in (marks, marks[::-1])]
+    numbers = [partial(_read_number, order[0], order[1]) for order in (marks, marks[::-1])]
     readers: list[Callable[[str], Cell]] = [
         *numbers,
         partial(_read_date, "%d/%m"),
@@ -151,7 +151,7 @@ def _convert_column(
         return "TEXT", {text: text for text in texts if text not in ("", "NULL", r"\N")}
     cells, types = complete[0], set(map(type, complete[0].values()))
     if odd := next((text for text in filled if cells[text] != complete[-1][text]), ""):
-        problem = f"{place}, row {texts[odd]}: {odd!r} may be {cells[odd]} or {complete[-1][odd]}"
+        problem = f"{place}, row {texts[odd]}: {odd!r} may be {cells[odd]!s} or {complete[-1][odd]!s}"
         if str in types:
             raise DataError(f"{problem}; write dates as YYYY-MM-DD")
         notes.append(f"warning: {problem}, and is read as the former")

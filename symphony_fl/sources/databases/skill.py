@@ -210,14 +210,18 @@ class DatabaseSkill(PromptAnswer):
 
     def verify(self, task: Task, completion: str) -> float:
         """Run the completion's query, and return 1 if it has the expected result, and not by luck; else 0."""
-        expected, query = self.find_expected(task), extract_query(completion)
-        if self.candidates:
-            from symphony_fl.sources.databases.resolver import resolve_query  # loads sqlglot
+        return score_query(*self._read_queries(task, completion))
 
-            query = resolve_query(expected.schema, query).sql
-            if expected.is_generated:
-                expected = replace(expected, sql=resolve_query(expected.schema, expected.sql).sql)
-        return score_query(expected, query)
+    def _read_queries(self, task: Task, completion: str) -> tuple[Expected, str]:
+        """Return the expectation and the completion's query. With `candidates`, short forms are completed."""
+        expected, query = self.find_expected(task), extract_query(completion)
+        if not self.candidates:
+            return expected, query
+        from symphony_fl.sources.databases.resolver import resolve_query  # loads sqlglot
+
+        if expected.is_generated:
+            expected = replace(expected, sql=resolve_query(expected.schema, expected.sql).sql)
+        return expected, resolve_query(expected.schema, query).sql
 
     def build_vote(self, task: Task) -> Vote | None:
         """Return a vote among `candidates` queries, by their results on the task's database."""
@@ -239,9 +243,7 @@ class DatabaseSkill(PromptAnswer):
         """Return the rewards, and the accuracies, which judge people's questions on the real data alone."""
         rewards, scores = super().score(tasks, texts, completion_ids, step)
         return rewards, [
-            score_execution(self.find_expected(task), extract_query(text))
-            if task.difficulty == OWNER_LEVEL
-            else score
+            score_execution(*self._read_queries(task, text)) if task.difficulty == OWNER_LEVEL else score
             for task, text, score in zip(tasks, texts, scores, strict=True)
         ]
 

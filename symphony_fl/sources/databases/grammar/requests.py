@@ -182,7 +182,7 @@ def _limit_groups(subject: Subject, measure: str, words: str) -> Pair:
             operator, v=value
         )
         return f"{relation} {words}", f" HAVING {measure} {operator} {bound}"
-    value = f"{float(f'{subject.get_cell(subject.used[-1]):.2g}'):.12g}"
+    value = f"{float(f'{float(subject.get_cell(subject.used[-1]) or 0):.2g}'):.12g}"
     return f"a {words} {fill(operator, v=value)}", f" HAVING {measure} {operator} {value}"
 
 

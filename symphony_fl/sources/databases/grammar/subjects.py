@@ -177,7 +177,7 @@ class Subject:
         ]
         name, relation = self.refer(column), operator
         if column.kind == "number":
-            cells = [float(f"{cell:.{self.rng.integers(1, 3)}g}") for cell in cells]
+            cells = [float(f"{float(cell or 0):.{self.rng.integers(1, 3)}g}") for cell in cells]
         elif column.kind == "date" and self.wording.flip(0.6):
             name, cells = f"strftime('%Y', {name})", [str(cell)[:4] for cell in cells]
             operator, relation = (
