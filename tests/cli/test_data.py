@@ -234,8 +234,8 @@ def test_spider(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert json.loads((tmp_path / "rows" / "source.json").read_text())["splits"]["train"]["rows"] == 3
     install_rows([entries["train"]], ["spider_sample"])
     task = get_skill("spider_sample").generate(np.random.default_rng(0), 2)
-    assert get_skill("spider_sample").verify(task, "SELECT 2") == 1
-    assert get_skill("spider_sample").verify(Task("spider_sample", task.prompt, task.answer), "SELECT 3") == 0
+    assert get_skill("spider_sample").verify(task, "SELECT count(1) FROM school") == 1
+    assert get_skill("spider_sample").verify(Task("spider_sample", task.prompt, task.answer), "SELECT 2") == 0
 
 
 def test_rows_must_match_their_digest(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
