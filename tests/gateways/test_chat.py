@@ -93,7 +93,7 @@ def test_sampling_options(ask):
 
 
 def test_tokens_arrive_before_generation_ends(ask, monkeypatch):
-    received, generate = threading.Event(), completions.generate
+    received, generate = threading.Event(), completions.generate_answers
 
     def wait_for_the_client(*args, **kwargs):
         rollout = generate(*args, **kwargs)
@@ -102,7 +102,7 @@ def test_tokens_arrive_before_generation_ends(ask, monkeypatch):
 
     options = {"temperature": 1.0, "n": 2, "seed": 3}
     expected, texts = ask(**options), ["", ""]
-    monkeypatch.setattr(completions, "generate", wait_for_the_client)
+    monkeypatch.setattr(completions, "generate_answers", wait_for_the_client)
     for chunk in ask(**options, stream=True, stream_options={"include_usage": True}):
         for choice in chunk.choices:
             texts[choice.index] += choice.delta.content or ""
@@ -114,13 +114,13 @@ def test_tokens_arrive_before_generation_ends(ask, monkeypatch):
 def test_concurrent_requests_share_a_batch_and_keep_their_answers(ask, parts, monkeypatch):
     requests = [[{"role": "user", "content": "x" * length}] for length in range(1, 7)]
     expected = [read_texts(ask(messages, "talk@agent-0", temperature=1, seed=5)) for messages in requests]
-    sizes, generate, network = [], completions.generate, parts.desk.agents
+    sizes, generate, network = [], completions.generate_answers, parts.desk.agents
 
     def count_rows(forward, tokenizer, prompts, **kwargs):
         sizes.append(len(prompts))
         return generate(forward, tokenizer, prompts, **kwargs)
 
-    monkeypatch.setattr(completions, "generate", count_rows)
+    monkeypatch.setattr(completions, "generate_answers", count_rows)
     with ThreadPoolExecutor(6) as pool:
         with network._lock:  # as while the model is busy
             futures = [pool.submit(ask, one, "talk@agent-0", temperature=1, seed=5) for one in requests]
