@@ -2,6 +2,7 @@
 
 The best adapter has the lowest loss if the run trains on answers, because a loss varies less than an accuracy.
 Otherwise it has the highest reward, also on a database, where many queries are right.
+On control questions, it is the last adapter that is not clearly worse than the start.
 Each agent selects its own, so devices need not reveal their rows.
 """
 
@@ -21,9 +22,12 @@ from symphony_fl.build.sources import (
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.selfplay.gate import compute_share
+from symphony_fl.learning.skills.base import CONTROL
 from symphony_fl.storage.best_adapter import BestAdapter, read_best_adapter
 from symphony_fl.storage.completions import store_completions
 from symphony_fl.storage.validation_scores import read_validation_scores, store_validation_score
+
+CONTROL_TOLERANCE = 0.07  # two of 32 questions, about the standard error of a paired difference
 
 
 def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -> dict[str, float]:
@@ -50,13 +54,16 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
         metrics["loss"] = answers.loss
     criterion = -metrics.get("loss", math.inf) if is_supervised else metrics.get("reward", -math.inf)
     best, rows = read_best_adapter(folder), hash_tasks(tasks)
+    is_control = all(task.origin == CONTROL for task in tasks)
+    if is_control and best is not None and best.rows == rows:  # the start's criterion stays the bar
+        criterion = min(criterion + CONTROL_TOLERANCE, best.criterion)
     has_feedback = (
         recipe.feedback.name != "none"
     )  # the rows do not measure its gain, so the last adapter is used
     if best is None or best.rows != rows or has_feedback or criterion >= best.criterion:
         best = BestAdapter(policy.get(), round, criterion, rows)
         best.save(folder)
-    if recipe.selfplay.name != "none":
+    if recipe.selfplay.name != "none" and not is_control:
         store_validation_score(folder, round, metrics["score"], rows, len(tasks))
     metrics["best_round"] = float(best.round)
     if sample := answers.sample_completions(round, "validation", recipe.tracking.completions):

@@ -4,6 +4,7 @@
 
 Jobs
     toy                 agents with the toy model and one skill each; with `--set tasks.split=all`, all three each
+    targets             the same, with supervised rows of all three skills each, so that a slow member takes fewer steps
     digits              `Peer` with an MLP, on a Dirichlet split; a skill is the accuracy on a member's mix of labels
 
 Scenarios
@@ -27,20 +28,45 @@ from flwr.app import Context, Message, MetricRecord, RecordDict
 from flwr.clientapp import ClientApp
 from unequal_fleet import ROUND_SECONDS, AgentFleet, Fleet, PeerFleet
 
+from symphony_fl.learning.skills import get_skill
+
 ROUNDS, MEMBER = 14, 2
 SKILLS = ("reverse", "sort", "swap")
 TOY = f"""
     strategy=autonomous exchange.transport=iroh agents=3 rounds={ROUNDS} tasks.evaluate_every={ROUNDS}
     tasks.skills=[{",".join(SKILLS)}] tasks.held_out=200
 """.split()
+TARGETS = "tasks.split=all learner.steps=3 learner.prompts=2 learner.samples=4 learner.supervised=24".split()
 
 Scorer = Callable[[], list[float]]
 
 
-def build_toy(folder: Path, seed: int, overrides: list[str]) -> tuple[Fleet, Scorer]:
+def write_rows(folder: Path, name: str) -> dict[str, Any]:
+    """Write a toy skill's tasks to a file, and return its entry of `tasks.rows`."""
+    skill, rng, file = (
+        get_skill(name.removesuffix("_rows")),
+        np.random.default_rng(0),
+        folder / f"{name}.json",
+    )
+    tasks = [skill.generate(rng) for _ in range(3000)]
+    file.write_text(json.dumps([{"prompt": task.prompt, "answer": task.answer} for task in tasks]))
+    return {
+        "name": name,
+        "source": str(file),
+        "template": "{prompt}",
+        "answer": "answer",
+        "max_new_tokens": skill.max_new_tokens,
+    }
+
+
+def build_toy(folder: Path, seed: int, overrides: list[str], has_targets: bool) -> tuple[Fleet, Scorer]:
     """Return the agents, and a function that reads the first one's final accuracies."""
+    skills = [f"{skill}_rows" for skill in SKILLS] if has_targets else SKILLS
+    if has_targets:
+        rows = json.dumps([write_rows(folder, name) for name in skills])
+        overrides = [f"tasks.rows={rows}", f"tasks.skills={json.dumps(skills)}", *TARGETS, *overrides]
     fleet = AgentFleet(folder, f"seed={seed}", *overrides, defaults=TOY)
-    return fleet, lambda: [fleet.loops[0].final["metrics"][f"accuracy/{skill}"] for skill in SKILLS]
+    return fleet, lambda: [fleet.loops[0].final["metrics"][f"accuracy/{skill}"] for skill in skills]
 
 
 def build_digits(folder: Path, seed: int) -> tuple[Fleet, Scorer]:
@@ -92,7 +118,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("job", choices=["toy", "digits"])
+    parser.add_argument("job", choices=["toy", "targets", "digits"])
     parser.add_argument("scenarios", nargs="+")
     parser.add_argument("--seeds", type=int, nargs="+", default=[0, 1, 2])
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="Recipe override.")
@@ -103,8 +129,8 @@ def main() -> None:
         for seed in options.seeds:
             with tempfile.TemporaryDirectory() as folder:
                 fleet, score = (
-                    build_toy(Path(folder), seed, options.set)
-                    if options.job == "toy"
+                    build_toy(Path(folder), seed, options.set, options.job == "targets")
+                    if options.job != "digits"
                     else build_digits(Path(folder), seed)
                 )
                 results.append(run_scenario(fleet, score, scenario, seed))

@@ -243,7 +243,13 @@ def _build_supervision(
     return (
         None
         if sampler is None
-        else Supervision(sampler, options.supervised, options.supervised_weight, options.adjust_logits)
+        else Supervision(
+            sampler,
+            options.supervised,
+            options.supervised_weight,
+            options.adjust_logits,
+            options.supervise == "unsolved",
+        )
     )
 
 

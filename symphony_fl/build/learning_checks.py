@@ -31,6 +31,7 @@ def check_grpo_options(recipe: Recipe) -> None:
     proposes = isinstance(recipe.selfplay, SelfPlayOptions) and not recipe.tasks.rows
     for is_ignored, names, condition in (
         (not learner.kl, ("kl_correction", "kl_reference"), "unless learner.kl is above 0"),
+        (not learner.supervised, ("supervise",), "unless learner.supervised is above 0"),
         (proposes, ("kl_reference", "truncation_penalty"), "on self-play without tasks.rows"),
         (
             recipe.strategy.name == "centralized",

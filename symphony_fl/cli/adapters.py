@@ -56,6 +56,7 @@ def chat(
 ) -> int:
     r"""Send lines to one agent's model, with the run's prompts (\n: a new line). An empty line ends it."""
     loaded_run, chosen = load_agent(run, agent, device)
+    from symphony_fl.learning.skills.base import NOT_SURE
     from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
     from symphony_fl.learning.skipped import Unusable
     from symphony_fl.learning.tasks.task_sampler import held_out
@@ -86,7 +87,7 @@ def chat(
         is_verbatim = reply.answer == reply.completion.strip()
         print(f"{reply.answer}  ({100 * reply.confidence:.0f} % sure{'' if is_verbatim else origin})")
         if reply.unsure:
-            print("not sure: the candidates disagree, so check this answer")
+            print(NOT_SURE)
         if isinstance(selected, PromptAnswer) and (details := selected.describe_answer(reply.answer)):
             print(details)
     return 0

@@ -97,6 +97,11 @@ class GRPOOptions(LearnerOptions):
     supervised: int = option(
         0, "rows per step whose answers are supervised targets (eq. 7); needs tasks.rows with answers", low=0
     )
+    supervise: Literal["all", "unsolved"] = option(
+        "all",
+        "unsolved: each supervised row is attempted once and taught only if that fails, as is a GRPO prompt without a "
+        "right sample",
+    )
     supervised_weight: float = option(1.0, "weight of the supervised loss", above=0, high=100)
     adjust_logits: bool = option(
         False, "correct the supervised loss for each agent's label frequencies; needs tasks.rows.labels"

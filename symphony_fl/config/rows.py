@@ -125,7 +125,7 @@ class RowsOptions(Options):
     )
     candidates: int = option(
         0,
-        "queries per answer that are sampled, completed from the schema and run, to vote by their results; "
+        "queries per answer that are searched, completed from the schema and run, to vote by their results; "
         "0: one query, as written",
         low=0,
         high=32,

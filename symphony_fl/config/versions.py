@@ -46,6 +46,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "kl_correction": False,
         "kl_reference": "base",
         "truncation_penalty": 0.0,
+        "supervise": "all",
     },
     TRLOptions: {
         "config": {

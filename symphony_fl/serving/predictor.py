@@ -27,6 +27,7 @@ from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.rl.sampling import complete_greedily, decode_completions
+from symphony_fl.learning.skills.base import MIN_SUPPORT
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skipped import LogitsNotFinite
 from symphony_fl.requests.aggregation import describe_replaced
@@ -40,7 +41,6 @@ from symphony_fl.storage.folders import named_run, symphony_folder
 
 __all__ = ["SAMPLE_ROWS", "HasFolder", "Prediction", "Predictor", "load"]
 
-MIN_SUPPORT = 0.5  # of the votes
 SAMPLE_ROWS = 200  # that decide how columns are read
 
 logger = logging.getLogger(__name__)

@@ -16,6 +16,7 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.guidance import Experts
 from symphony_fl.learning.prompts.task_form import ConversationError
 from symphony_fl.learning.skills import SkillError, Task, get_skill
+from symphony_fl.learning.skills.base import MIN_SUPPORT, NOT_SURE
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.requests.payload import Question, Reply, prepare_task
 from symphony_fl.requests.request import Chat
@@ -89,15 +90,17 @@ class Responder:
             )
             details.append((index, source, guides))
         payloads: list[bytes | None] = [None] * len(orders)
-        for (index, source, guides), reply in zip(details, complete_jobs(self.policy, jobs), strict=True):
+        for (index, source, guides), job, reply in zip(
+            details, jobs, complete_jobs(self.policy, jobs), strict=True
+        ):
             if reply is None:
                 continue
             if guides and reply.completions:
                 self.experts.check(guides, reply.completions[0].text)
             confidence = float(calibrated(np.array([reply.confidence]), self.curve)[0])
-            reply = replace(
-                self._describe_answers(orders[index].question, reply), confidence=confidence, source=source
-            )
+            is_unsure = job.prompt.vote is not None and reply.confidence < MIN_SUPPORT
+            reply = self._describe_answers(orders[index].question, reply, is_unsure)
+            reply = replace(reply, confidence=confidence, source=source)
             payloads[index] = reply.to_bytes(orders[index].question)
         return payloads
 
@@ -126,10 +129,12 @@ class Responder:
             asked = replace(asked, question=question, document="")
         return *prepare_task(asked, self.skills, self.experts), source
 
-    def _describe_answers(self, asked: Question, reply: Reply) -> Reply:
+    def _describe_answers(self, asked: Question, reply: Reply, is_unsure: bool) -> Reply:
         """Append the skill's description, such as a query's rows, to each completion."""
         if (skill := self._get_own_skill(asked)) is None:
             return reply
-        notes = [(one, skill.describe_answer(one.text)) for one in reply.completions]
+        notes = [
+            (one, skill.describe_answer(one.text) + f"\n{NOT_SURE}" * is_unsure) for one in reply.completions
+        ]
         completions = (replace(one, text=f"{one.text}\n{note}") if note else one for one, note in notes)
         return replace(reply, completions=tuple(completions))

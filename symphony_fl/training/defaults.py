@@ -56,7 +56,7 @@ def choose_defaults(source: Source, plan: PlanContext, base: Values) -> Values:
     if not is_supervised and (tasks["rows"][0].get("rewards") or tasks["rows"][0]["metric"] == "reward"):
         learner |= _choose_reward_settings(recipe, plan.keys)
     if source.can_validate and recipe.strategy.name != "centralized":
-        if not source.is_generated or plan.given.get("questions") or plan.on_devices:
+        if not source.is_generated or source.has_control or plan.given.get("questions") or plan.on_devices:
             tasks |= _choose_validation(recipe, plan.keys)
         if not source.is_generated and (is_supervised or not sections & _PROMPT_SELECTORS):
             tasks["order"] = recipe.tasks.order if "tasks.order" in plan.keys else "shuffled"
@@ -67,7 +67,7 @@ def choose_defaults(source: Source, plan: PlanContext, base: Values) -> Values:
     if "selfplay" in sections or not uses_own_loop(recipe):
         own.pop("selfplay", None)
     values = merged(Recipe, merged(Recipe, base, general), own)
-    values["learner"] |= _scale_learner(plan, values["learner"]["learning_rate"], is_supervised)
+    values["learner"] |= _scale_learner(plan, values["learner"], is_supervised)
     adapts = can_adapt(recipe) and (is_supervised or tasks.get("order") != "shuffled")
     usable = {
         "topology": values["exchange"]["rule"]["name"] != "tree",
@@ -148,14 +148,14 @@ def _choose_learner(plan: PlanContext, tasks: Values) -> Values:
     return learner | {"prompts": 2, "supervised": 8 if short else 4, "schedule": schedule}
 
 
-def _scale_learner(plan: PlanContext, rate: float, is_supervised: bool) -> Values:
+def _scale_learner(plan: PlanContext, learner: Values, is_supervised: bool) -> Values:
     """Return the learning rate, the warm-up and the group size for the model's size."""
     scale, recipe = choose_scale(plan.recipe), plan.recipe
-    values = {"learning_rate": float(f"{rate * scale.rate_factor:.2g}")}
+    values = {"learning_rate": float(f"{learner['learning_rate'] * scale.rate_factor:.2g}")}
     if recipe.gossips and recipe.exchange.rule.name == "epidemic" and not _matches_rate(plan):
         values["learning_rate"] *= UNMATCHED_FACTOR
     if uses_own_loop(recipe):
-        values["warmup"] = scale.warmup
+        values["warmup"] = max(scale.warmup, learner.get("warmup", 0))
     return values if is_supervised else values | {"samples": scale.samples}
 
 

@@ -102,17 +102,20 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
     step = max(speed.step_seconds, 2 * parameters / (speed.bandwidth * threads))
     costs = Costs(token, step, *_measure_lengths(recipe, model))
     sample, train = costs.sample, costs.train
+    beams = max(1, recipe.tasks.rows[0].candidates)
 
     def evaluate(rows: int) -> float:
         """Return the wall-clock seconds to evaluate every distinct adapter on this many rows."""
         shares_adapter = recipe.strategy.name != "isolated" and not recipe.asynchronous
         copies = 1 if shares_adapter and not on_devices else recipe.agents
-        return copies * 2 * sample(rows / 2) / workers if rows else 0.0
+        return copies * 2 * sample(rows / 2, beams) / workers if rows else 0.0
 
     supervised, group = getattr(learner, "supervised", 0), (learner.prompts, learner.samples)
     reference = train(*group) / TRAINING_COST if learner.kl else 0.0
     update = train(*group) + reference + train(supervised)
     agent = learner.steps * (sample(*group) + learner.inner_epochs * update)
+    if getattr(learner, "supervise", "") == "unsolved":
+        agent += learner.steps * sample(supervised)
     fixed = START_SECONDS + (2 + recipe.has_targets) * evaluate(len(held_out_tasks(recipe)))
     if source := find_proposing_source(recipe):
         once, per_round = source.estimate_proposer(recipe, costs)

@@ -123,9 +123,10 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
 
 
 def count_needed_rounds(recipe: Recipe) -> int:
-    """Return the rounds that give each agent the model's minimum of optimizer steps."""
+    """Return the rounds that give each agent the minimum of optimizer steps for the model and the source."""
     steps = recipe.learner.steps
-    return math.ceil(choose_scale(recipe).min_steps / steps) if steps else 1
+    needed = max(choose_scale(recipe).min_steps, get_source(recipe.tasks.rows[0]).min_steps)
+    return math.ceil(needed / steps) if steps else 1
 
 
 def _count_rows(recipe: Recipe) -> list[int]:

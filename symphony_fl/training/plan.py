@@ -34,6 +34,7 @@ from symphony_fl.launch.ray_cluster import read_cluster_address
 from symphony_fl.learning.model.checkpoint_options import infer_model_overrides
 from symphony_fl.learning.model.hardware import expire_probe
 from symphony_fl.learning.skills import SKILLS
+from symphony_fl.learning.skills.base import CONTROL
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.storage.folders import closed_run_folder, quote_path, write_atomically
 from symphony_fl.training.continuation import Start, read_start
@@ -250,6 +251,10 @@ def _size_run(
         tasks = {"validation": 0, "patience": 0}
         recipe = build({"tasks": tasks})
     durations = estimate_durations(recipe, plan.model, on_devices=request.on_devices)
+    if is_control := not is_chosen and any(task.origin == CONTROL for task in list_validation_tasks(recipe)):
+        tasks = {"patience": 0}  # only the start and the end are compared
+        recipe = build({"tasks": tasks})
+        durations = replace(durations, fixed=durations.fixed + 2 * durations.validation, validation=0.0)
     # A sample does not show the size of the devices' data.
     is_fixed = "rounds" in keys or (not request.epochs and (request.on_devices or source.rounds))
     strategy, can_stop = recipe.strategy.name, recipe.strategy.name in STOPPABLE_STRATEGIES
@@ -264,7 +269,7 @@ def _size_run(
     minutes = request.minutes or (recipe.limits.minutes or math.inf if "limits.minutes" in keys else None)
     length = choose_length(recipe, durations, rounds=rounds, epochs=request.epochs, minutes=minutes)
     if recipe.tasks.validation:
-        tasks["validate_every"] = length.validate_every
+        tasks["validate_every"] = length.rounds if is_control else length.validate_every
     if recipe.tasks.patience and getattr(recipe.learner, "schedule", "") == "linear":
         # Scores oscillate while the rate is high, and settle as it decays.
         every = recipe.tasks.validate_every if "tasks.validate_every" in keys else length.validate_every

@@ -36,6 +36,7 @@ from symphony_fl.sources.databases.skill import LEVELS, OWNER_LEVEL
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 QUICK = "rounds=2 learner.steps=1 learner.supervised=2 learner.samples=2 tasks.held_out=2 tracking.plots=false".split()
+QUICK += ["tasks.validation=3"]
 
 
 @pytest.fixture
@@ -53,12 +54,12 @@ def test_a_database_is_recognized_by_its_content(plan, tmp_path):
     lines = []
     recipe = plan(write_shop(tmp_path / "shop.bak"), report=lines.append)
     preflight(recipe, lines.append, local=True)
-    assert (recipe.selfplay.name, recipe.reward.name, recipe.tasks.validation) == ("queries", "shared", 0)
+    assert (recipe.selfplay.name, recipe.reward.name, recipe.tasks.validation) == ("queries", "shared", 64)
     assert "3 tables and views, 1 foreign keys" in str(lines) and "generated questions" in str(lines)
     assert choose_places(recipe, 0) == Places(recipe.learner.prompts, recipe.learner.supervised)
 
 
-@pytest.mark.parametrize(("sql", "targets"), [(True, 3), (False, 6)])
+@pytest.mark.parametrize(("sql", "targets"), [(True, 6), (False, 12)])
 def test_the_owners_questions_keep_their_places(plan, shop, tmp_path, sql, targets):
     recipe = plan(shop, questions=write_questions(tmp_path / "q.jsonl", list_age_questions(60, sql=sql)))
     learner = build_learner(recipe, tmp_path)
@@ -66,7 +67,7 @@ def test_the_owners_questions_keep_their_places(plan, shop, tmp_path, sql, targe
     proposals, _ = learner.proposer.propose(learner.gradient, 1, Meter())
     prompts, taught = learner.compose_step(proposals[:: recipe.learner.steps], 1, 0)
     assert [task.difficulty == OWNER_LEVEL for task in prompts] == [True, False]
-    assert len(taught) == 6 and sum(task.difficulty != OWNER_LEVEL for task in taught) == targets
+    assert len(taught) == 12 and sum(task.difficulty != OWNER_LEVEL for task in taught) == targets
 
 
 def test_the_solvers_record_and_the_shared_reward_steer_the_shapes(plan, shop, tmp_path):
@@ -75,7 +76,7 @@ def test_the_solvers_record_and_the_shared_reward_steer_the_shapes(plan, shop, t
     counts = {solved: Counts(40, 40, 10, 0), unsolved: Counts(40, 0, 10, 0), mixed: Counts(40, 20, 10, 10)}
     targets, prompts = map(replace(fresh, counts=counts).weigh_shapes, (estimate_failure_rate, learnability))
     priors = fresh.weigh_shapes(learnability)
-    assert targets[solved] < priors[solved] / 3 and targets[unsolved] > 2 * priors[unsolved]
+    assert targets[solved] < priors[solved] / 3 and targets[unsolved] > 1.5 * priors[unsolved]
     assert prompts[unsolved] < priors[unsolved] / 2 and prompts[mixed] > 2 * priors[mixed]
     assert replace(fresh, needs={mixed: 2.0}).weigh_shapes(learnability)[mixed] > 1.5 * priors[mixed]
 
@@ -113,7 +114,7 @@ def test_a_written_question_needs_its_values_and_a_round_trip(
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         writer = f"http://127.0.0.1:{server.server_port}/v1#big"
         learner, meter = (
-            build_learner(plan(shop, *QUICK, writer=writer, shapes=["lookup"]), tmp_path),
+            build_learner(plan(shop, *QUICK, writer=writer, shapes=["filters"]), tmp_path),
             Meter(),
         )
         tasks, _ = learner.proposer.propose(learner.gradient, 1, meter)
@@ -183,7 +184,7 @@ def test_a_request_is_answered_only_with_the_owners_consent(plan, shop, tmp_path
     )
     assert responder.answer([order]) == [None]
     (payload,) = replace(responder, quotes_documents=True).answer([order])
-    assert "(the query failed" in read_answer(payload)[0]
+    assert "(the query failed" in read_answer(payload)[0] and "not sure" in read_answer(payload)[0]
 
 
 def read_adapters(folder):

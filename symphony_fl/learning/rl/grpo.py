@@ -39,6 +39,7 @@ from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.probes import Probes
 from symphony_fl.learning.rl.rewards import score_groups
+from symphony_fl.learning.rl.sampling import Rollout
 from symphony_fl.learning.rl.supervised import Supervision
 from symphony_fl.learning.skills import Task
 from symphony_fl.learning.tasks.task_sampler import Sampler
@@ -166,8 +167,13 @@ class GRPO:
         """
         policy, base = self.gradient.digest(), self.gradient.policy.base
         limit, end_ids = self.settings.max_new_tokens, (base.tokenizer.eos_token_id, *base.end_ids)
-        with meter.clock("generate"):
-            rollout = self.gradient.answers(tasks, self.settings.samples, int(seeds[0]))
+        targets = self.gradient.readable(targets, meter)
+        only_unsolved = self.supervision is not None and self.supervision.only_unsolved
+        if only_unsolved and targets:
+            rollout, targets = self._attempt_targets(tasks, targets, int(seeds[0]), global_step, meter)
+        else:
+            with meter.clock("generate"):
+                rollout = self.gradient.answers(tasks, self.settings.samples, int(seeds[0]))
         with meter.clock("score"):
             ids = rollout.list_completion_ids()
             rewards_NG, scores_NG = score_groups(tasks, rollout.texts, ids, global_step)
@@ -180,11 +186,32 @@ class GRPO:
         meter.attempted(tasks, rollout.texts, scores_NG, policy)
         scored = Scored(rollout, policy, advantages_NG.reshape(-1), self.settings.samples, anchor=self.anchor)
         losses = None
-        if self.supervision is not None and (targets := self.gradient.readable(targets, meter)):
+        if only_unsolved:
+            targets += _list_unsolved(tasks, scores_NG)
+        if self.supervision is not None and targets:
             losses = partial(self.supervision.compute_losses, self.gradient, targets, meter)
         rates = dict(zip(tasks, scores_NG.mean(dim=1).tolist(), strict=True))
         proposed = [one for draft in drafts for one in (draft(rates) if callable(draft) else [draft])]
         self.gradient.update([scored, *proposed], int(seeds[1]), meter, extra_losses=losses)
+
+    def _attempt_targets(
+        self, tasks: list[Task], targets: list[Task], seed: int, global_step: int, meter: Meter
+    ) -> tuple[Rollout, list[Task]]:
+        """Sample the groups of `tasks` and one answer per target in one batch. Return the groups, and the failures."""
+        grouped = [task for task in tasks for _ in range(self.settings.samples)]
+        with meter.clock("generate"):
+            rollout = self.gradient.answers([*grouped, *targets], 1, seed)
+        with meter.clock("score"):
+            attempts = rollout.select(range(len(grouped), len(rollout.texts)))
+            _, scores_N1 = score_groups(targets, attempts.texts, attempts.list_completion_ids(), global_step)
+        unsolved = _list_unsolved(targets, scores_N1)
+        meter.add("supervised/unsolved", len(unsolved), len(targets))
+        return rollout.select(range(len(grouped))), unsolved
+
+
+def _list_unsolved(tasks: Sequence[Task], scores_NG: torch.Tensor) -> list[Task]:
+    """Return the tasks that have an answer to teach, and no sample with the full score."""
+    return [task for task, scores in zip(tasks, scores_NG, strict=True) if task.answer and scores.max() < 1]
 
 
 def advantages(

@@ -16,13 +16,14 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import nullcontext
-from dataclasses import dataclass, field
+from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import accumulate, pairwise
 from typing import Any
 
 import torch
+from torch.nn.utils.rnn import pad_sequence
 
 from symphony_fl.learning.model.forward import (
     BudgetedForward,
@@ -35,6 +36,7 @@ from symphony_fl.learning.prompts.context import prompt_tokens, readable
 from symphony_fl.learning.prompts.prompt import Prompt, as_prompt, task_prompt
 from symphony_fl.learning.prompts.stop_strings import StopStrings, completion_texts
 from symphony_fl.learning.report import find_truncated
+from symphony_fl.learning.rl.beam_search import Search, run_searches
 from symphony_fl.learning.rl.inverse_cdf import draw_tokens, to_fixed_point
 from symphony_fl.learning.rl.micro_batches import Tokens, distinct_rows, prepare_plan, split_rows
 from symphony_fl.learning.rl.rewards import score_completions
@@ -46,7 +48,6 @@ from symphony_fl.learning.step_hook import run_step_hook
 
 logger = logging.getLogger(__name__)
 
-VOTE_TEMPERATURE = 0.8
 TOKENS_PER_BATCH = 16384  # of greedy decoding, so that callers can report progress
 
 Observer = Callable[[int, list[int]], bool]
@@ -77,6 +78,12 @@ class Rollout:
     texts: list[str]
     support: dict[int, float] = field(default_factory=dict)
 
+    def select(self, rows: Sequence[int]) -> Rollout:
+        """Return these rows, without their `support`."""
+        tensors = self.prompt_ids, self.prompt_mask, self.completion_ids, self.completion_mask, self.logprobs
+        prompt_ids, prompt_mask, ids, mask, logprobs = (tensor[list(rows)] for tensor in tensors)
+        return Rollout(prompt_ids, prompt_mask, ids, mask, logprobs, [self.texts[row] for row in rows])
+
     def list_completion_ids(self) -> list[list[int]]:
         """Return the token ids of each completion, without padding."""
         lengths = self.completion_mask.sum(dim=1).tolist()
@@ -99,7 +106,6 @@ def generate(
     end_ids: Sequence[int] = (),
     top_p: float = 1.0,
     observe: Observer | None = None,
-    greedy_rows: Sequence[int] = (),
 ) -> Rollout:
     """Complete each prompt until the end of sequence, one of its stop strings, or ``max_new_tokens``.
 
@@ -107,7 +113,6 @@ def generate(
     (`Base.end_ids`). ``temperature`` 0 is greedy and needs no seed. The model is used in the mode (train or eval) it is
     in. With one seed per row, a row's sample does not depend on the others. ``top_p`` restricts sampling to the most
     probable tokens with that total probability; log-probabilities remain those of the whole distribution.
-    ``greedy_rows`` take the most probable tokens at any temperature.
 
     Raises
     ------
@@ -130,17 +135,13 @@ def generate(
             forward.device
         )
         choose = partial(_choose, temperature, top_p)
-        if greedy_rows:
-            uniforms_BT[list(greedy_rows)], choose = -1, partial(_choose_mixed, temperature, top_p)
         prompt_ids, prompt_mask, source_B = encode_prompts(tokenizer, parsed_prompts, forward.device)
         ends = torch.tensor([tokenizer.eos_token_id, *end_ids])
         _check_length(prompt_ids.shape[1], max_new_tokens, forward.context)
         ids = prompt_ids.new_full(uniforms_BT.shape, tokenizer.pad_token_id)
         mask, logprobs = torch.zeros_like(ids), torch.zeros_like(ids, dtype=torch.float32)
         tokens = Tokens(prompt_ids[source_B], prompt_mask[source_B], ids, torch.ones_like(ids))
-        plan = prepare_plan(forward, sum(tokens.widths))
-        packs = plan is not None and plan.packs_weights
-        with forward.pack_weights() if packs and isinstance(forward, BudgetedForward) else nullcontext():
+        with _pack_weights(forward, tokens):
             for rows in split_rows(forward, tokens, "sample"):
                 stops = StopStrings(tokenizer, stops_B[rows])
                 ids[rows], mask[rows], logprobs[rows] = _decode(
@@ -163,32 +164,60 @@ def generate(
 def generate_answers(
     forward: Forward, tokenizer: Tokenizer, prompts: Sequence[Prompt], **options: Any
 ) -> Rollout:
-    """Run `generate`, and let each prompt's `vote` choose its answer.
+    """Complete the prompts with the `options` of `generate`, and let each prompt's `vote` choose its answer.
 
-    At temperature 0, the candidates are the greedy completion and samples with fixed seeds, so an answer does not
-    depend on its batch. At any other temperature, the one sample is the only candidate.
+    At temperature 0, a beam search finds the candidates. At any other, the one sample is the only candidate.
     """
-    if not any(prompt.vote for prompt in prompts):
-        return generate(forward, tokenizer, prompts, **options)
-    counts = [
-        prompt.vote.candidates if prompt.vote and not options["temperature"] else 1 for prompt in prompts
-    ]
-    starts, owners = [0, *accumulate(counts)], [row for row, count in enumerate(counts) for _ in range(count)]
-    if not options["temperature"]:
-        seeds = [seed for count in counts for seed in range(count)]
-        options |= {"temperature": VOTE_TEMPERATURE, "seed": seeds, "greedy_rows": starts[:-1]}
-    if observe := options.get("observe"):
-        options["observe"] = lambda row, ids: observe(owners[row], ids)
-    drawn = generate(forward, tokenizer, [prompts[row] for row in owners], **options)
+    if options["temperature"] or not any(prompt.vote for prompt in prompts):
+        drawn, counts = generate(forward, tokenizer, prompts, **options), [1] * len(prompts)
+    else:
+        limit, ends = options["max_new_tokens"], (tokenizer.eos_token_id, *options.get("end_ids", ()))
+        drawn, counts = _search_candidates(forward, tokenizer, prompts, limit, ends, options.get("observe"))
+    starts, logprobs = [0, *accumulate(counts)], drawn.logprobs.sum(dim=1).tolist()
     rows, texts, support = starts[:-1], [drawn.texts[start] for start in starts[:-1]], dict[int, float]()
     for row, (start, end) in enumerate(pairwise(starts)):
         if vote := prompts[row].vote:
-            winner, texts[row], support[row] = vote.choose(drawn.texts[start:end])
+            winner, texts[row], support[row] = vote.choose(drawn.texts[start:end], logprobs[start:end])
             rows[row] += winner
-    ids, mask = drawn.completion_ids[rows], drawn.completion_mask[rows]
-    return Rollout(
-        drawn.prompt_ids[rows], drawn.prompt_mask[rows], ids, mask, drawn.logprobs[rows], texts, support
-    )
+    return replace(drawn.select(rows), texts=texts, support=support)
+
+
+def _search_candidates(
+    forward: Forward,
+    tokenizer: Tokenizer,
+    prompts: Sequence[Prompt],
+    limit: int,
+    ends: Sequence[int],
+    observe: Observer | None,
+) -> tuple[Rollout, list[int]]:
+    """Return each prompt's candidates of up to `limit` tokens in turn, the likeliest first, and their numbers."""
+    searches = [
+        Search(tokenizer, one, ends, observe and partial(observe, row)) for row, one in enumerate(prompts)
+    ]
+    prompt_ids, prompt_mask, source_B = encode_prompts(tokenizer, prompts, forward.device)
+    _check_length(prompt_ids.shape[1], limit, forward.context)
+    room = prompt_ids.new_ones(len(prompts), limit)
+    tokens = Tokens(prompt_ids[source_B], prompt_mask[source_B], room, room)
+    with torch.no_grad(), _pack_weights(forward, tokens):
+        run_searches(forward, searches, tokens)
+    owners = [row for row, search in enumerate(searches) for _ in search.ended]
+    beams = [beam for search in searches for beam in sorted(search.ended, reverse=True)]
+
+    def pad(rows: Sequence[Sequence[float]], value: int = 0) -> torch.Tensor:
+        return pad_sequence([torch.tensor(row) for row in rows], True, value).to(forward.device)
+
+    ids = pad([beam.ids for beam in beams], tokenizer.pad_token_id)
+    mask, logprobs = pad([[1] * len(beam.ids) for beam in beams]), pad([beam.logprobs for beam in beams])
+    texts = decode_completions(tokenizer, [prompts[row] for row in owners], ids)
+    rollout = Rollout(tokens.prompt_ids[owners], tokens.prompt_mask[owners], ids, mask, logprobs, texts)
+    return rollout, [len(search.ended) for search in searches]
+
+
+def _pack_weights(forward: Forward, tokens: Tokens) -> AbstractContextManager[None]:
+    """Return a context in which decoding uses packed weights, if the memory budget has room for them."""
+    plan = prepare_plan(forward, sum(tokens.widths))
+    packs = plan is not None and plan.packs_weights
+    return forward.pack_weights() if packs and isinstance(forward, BudgetedForward) else nullcontext()
 
 
 def decode_completions(tokenizer: Tokenizer, prompts: Sequence[Prompt], ids: torch.Tensor) -> list[str]:
@@ -451,17 +480,6 @@ def _choose(
     logprobs = torch.log_softmax(logits / temperature if temperature > 0 else logits, dim=1)
     token = logits.argmax(dim=1) if temperature == 0 else draw_tokens(_keep_nucleus(logprobs, top_p), uniform)
     return token, logprobs.gather(1, token.unsqueeze(1)).squeeze(1)
-
-
-def _choose_mixed(
-    temperature: float, top_p: float, logits: torch.Tensor, uniform: torch.Tensor
-) -> tuple[torch.Tensor, torch.Tensor]:
-    """Choose as `_choose` does, but greedily in the rows whose ``uniform`` is negative."""
-    sampled, greedy = (
-        _choose(temperature, top_p, logits, uniform.clamp(min=0)),
-        _choose(0, 1, logits, uniform),
-    )
-    return torch.where(uniform < 0, greedy[0], sampled[0]), torch.where(uniform < 0, greedy[1], sampled[1])
 
 
 def _keep_nucleus(logprobs: torch.Tensor, top_p: float) -> torch.Tensor:

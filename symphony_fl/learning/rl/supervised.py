@@ -36,12 +36,16 @@ PRIOR_DRAWS = 512
 
 @dataclass(frozen=True)
 class Supervision:
-    """The supervised part of a step: `rows` tasks of `sampler`, and the `weight` of their loss."""
+    """The supervised part of a step: `rows` tasks of `sampler`, and the `weight` of their loss.
+
+    With `only_unsolved`, a model keeps its own way of solving a task, because only its failures are taught.
+    """
 
     sampler: Sampler
     rows: int
     weight: float
     adjust_logits: bool = False
+    only_unsolved: bool = False
 
     @cached_property
     def _counts(self) -> Counter[tuple[str, int]]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal, Protocol, runtime_checkable
 
@@ -53,7 +53,7 @@ class Task:
     """One question with a checkable answer.
 
     ``prompt`` is the exact text the model is fed (few-shot examples included), so two tasks are the same task
-    if and only if their prompts are equal. ``origin`` is one of generated, proposed, received, requested.
+    if and only if their prompts are equal. ``origin`` is one of generated, proposed, received, requested, control.
     ``example`` is the dataset row behind the task, with its messages, accepted answers and columns.
     """
 
@@ -65,12 +65,25 @@ class Task:
     example: Example | None = field(default=None, compare=False, repr=False)
 
 
-@dataclass(frozen=True)
-class Vote:
-    """A choice among ``candidates`` completions. ``choose`` returns the winner's index, its answer and its support."""
+CONTROL = "control"
+"""The origin of validation tasks that are not about the owner's data. They can reject training, but rank no rounds."""
 
-    candidates: int
-    choose: Callable[[Sequence[str]], tuple[int, str, float]]
+MIN_SUPPORT = 0.5  # of a vote's winner, below which an answer comes with `NOT_SURE`
+NOT_SURE = "not sure: the candidates disagree or miss a part of the question, so check this answer"
+
+
+class Vote(Protocol):
+    """A choice among several completions of a prompt."""
+
+    @property
+    def candidates(self) -> int:
+        """The width of the search for completions."""
+
+    def allows(self, completion: str, has_ended: bool) -> bool:
+        """Return whether a completion is a candidate, or can still become one."""
+
+    def choose(self, completions: Sequence[str], logprobs: Sequence[float]) -> tuple[int, str, float]:
+        """Return the winner's index, its answer, and its support in [0, 1]."""
 
 
 @dataclass(frozen=True)

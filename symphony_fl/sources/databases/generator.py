@@ -56,14 +56,13 @@ class Generator:
     schema: Schema
     tables: tuple[str, ...]
     shapes: tuple[str, ...]
-    composes: bool = False
 
     @property
     def priors(self) -> dict[str, float]:
         """The relative frequency of each shape."""
         from symphony_fl.sources.databases.grammar.requests import FORMS  # loads sqlglot
 
-        is_composed = self.composes and self.schema.links
+        is_composed = self.schema.reading.composes and self.schema.links
         return {shape: sum(forms.values()) for shape, forms in FORMS.items()} if is_composed else PRIORS
 
     def draw(self, rng: np.random.Generator, shape: str) -> Draft:
@@ -95,7 +94,7 @@ class Generator:
             try:
                 table, question = choose(rng, self.tables), ""
                 # The grammar needs a noun for the rows, and people mostly look values up in a table without links.
-                can_compose = self.composes and re.match(r"[^\W\d_]{3}\D*$", table)
+                can_compose = self.schema.reading.composes and re.match(r"[^\W\d_]{3}\D*$", table)
                 if can_compose and (self.schema.graph[table] or rng.random() < 0.5):
                     question, query, *variants = self._compose(rng, table, shape)
                 else:
@@ -139,15 +138,13 @@ class Generator:
 
 
 @lru_cache(maxsize=256)
-def divide_database(
-    schema: Schema, shapes: tuple[str, ...], partition: Partition, composes: bool = False
-) -> list[Generator]:
+def divide_database(schema: Schema, shapes: tuple[str, ...], partition: Partition) -> list[Generator]:
     """Return a query generator per agent, or a single one for all, limited to the shapes that its tables allow.
 
     A `column` partition divides the shapes or, by `table`, the groups of linked tables. Raises DataError.
     """
     tables = tuple(name for name, table in schema.tables.items() if table.size)
-    whole = Generator(schema, tables, shapes, composes)
+    whole = Generator(schema, tables, shapes)
     if partition.method != "column":
         return [_limit_shapes(whole)]
     if partition.column == "table":

@@ -8,6 +8,8 @@ Textual and Tabular Data for Cross-Domain Text-to-SQL Semantic Parsing", arXiv 2
 `WHOLE_COLUMNS` is shown whole, so that all prompts share it as a prefix. A larger one is cut to the tables that the
 question points to, those that join them, and their neighbours.
 
+Under `grammar=composed`, a join condition is shown only where there is a choice of keys.
+
 A single table, and any schema under `linking=words`, is cut to `MAX_COLUMNS`. Trained adapters depend on that form.
 """
 
@@ -123,7 +125,7 @@ def describe_tables(
         is_needed = column in required or (column.table, column.name) in keys
         score = _score_name(column.name, stems) + (column in values)
         if budget > MAX_COLUMNS:
-            score += bool(_list_terms(column.name) & _list_terms(question)) / 2
+            score += bool(list_terms(column.name) & list_terms(question)) / 2
         return not is_needed, -score, schema.tables[column.table].columns.index(column)
 
     shown = set(sorted((column for table in tables for column in table.columns), key=rank)[:budget])
@@ -138,6 +140,13 @@ def describe_tables(
         if column in shown
         for cell in cells[:2]
     ]
+    if schema.reading.composes:  # the resolver derives a join unless there is a choice
+        pairs = Counter(frozenset((link.child, link.parent)) for link in links)
+        links = [
+            link
+            for link in links
+            if link.child == link.parent or pairs[frozenset((link.child, link.parent))] > 1
+        ]
     listed = "; ".join([*parts, *(link.to_sql() for link in links)])
     return f"{listed}\nValues: {', '.join(matches[:MAX_VALUES])}" if matches else listed
 
@@ -174,24 +183,26 @@ def _link_tables(schema: Schema, question: str, required: Collection[Column]) ->
 
 def _weigh_terms(schema: Schema, table: Table, question: str) -> dict[str, float]:
     """Return how strongly each term of the question points to a table: by its name, a column's name, or a cell."""
-    asked, weights = _list_terms(question), dict[str, float]()
+    asked, weights = list_terms(question), dict[str, float]()
     texts = [(table.name, 2.0), *((column.name, 1.0) for column in table.columns)]
     values = find_values(schema, [table], question).values()
     texts += [(cell, 1.0) for cells in values for cell in cells if isinstance(cell, str)]
     for text, weight in texts:
-        terms = _list_terms(text)
+        terms = list_terms(text)
         for term in sorted(terms & asked):
             weights[term] = max(weights.get(term, 0.0), weight * len(terms & asked) / len(terms))
     return weights
 
 
 @lru_cache(maxsize=65536)
-def _list_terms(text: str) -> frozenset[str]:
+def list_terms(text: str, *, has_topics: bool = True) -> frozenset[str]:
     """Return the topics of a name or a question, and the starts of its words, which `shipped` and `shipping` share."""
     words = _stem_words(split_words(spell_name(text))[:MAX_QUESTION_WORDS]) - (
         _FUNCTION_WORDS - {"name", "total"}
     )
-    topics = [topic for topic, related in _TOPICS.items() if not words.isdisjoint(related.split())]
+    topics = [
+        topic for topic, related in _TOPICS.items() if has_topics and not words.isdisjoint(related.split())
+    ]
     return frozenset([*topics, *(re.sub(r"(?<=...)(ing|ed|e)$", "", word)[:5] for word in words)])
 
 

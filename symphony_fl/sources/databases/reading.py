@@ -20,11 +20,12 @@ _SECRET_THERE = ("key", "hash", "digest", "pass", "pw", "pin")
 
 @dataclass(frozen=True)
 class Reading:
-    """The options of `tasks.rows` with these names."""
+    """The options of `tasks.rows` with these names. `composes` stands for `grammar=composed`."""
 
     linking: str = "auto"
     exclude: tuple[str, ...] = ()
     reveal: tuple[str, ...] = ()
+    composes: bool = False
 
     def excludes(self, table: str, column: str) -> bool:
         """Return whether a column is excluded; with an empty name, whether its whole table is."""

@@ -27,6 +27,18 @@ from symphony_fl.sources.databases.schema import Column, Link, Schema
 MAX_QUERY_CHARS = 2000
 MAX_HOPS = 4
 MIN_SIMILARITY = 0.5
+_NUMERIC_USES = (
+    exp.GT,
+    exp.GTE,
+    exp.LT,
+    exp.LTE,
+    exp.Between,
+    exp.Ordered,
+    exp.Min,
+    exp.Max,
+    exp.Sum,
+    exp.Avg,
+)
 
 
 class Resolved(NamedTuple):
@@ -121,6 +133,9 @@ class _Scope:
             owners = [table for table in self.aliases.values() if self._has_column(table, column.name)]
             if (node.table or len(owners) > 1) and node.table.lower() != alias.lower():
                 node.set("table", _identify(alias))
+            equals_number = isinstance(node.parent, exp.EQ | exp.NEQ) and node.parent.expression.is_number
+            if column.has_numerals and (equals_number or isinstance(node.parent, _NUMERIC_USES)):
+                node.replace(exp.cast(exp.func("NULLIF", node.copy(), "''"), "REAL"))
         self._add_groups()
 
     def _list(self, *kinds: type) -> list[Any]:

@@ -49,6 +49,7 @@ _NUMBER = re.compile(r"-?(?:0|[1-9]\d*)(?:\.\d+)?")
 _TIME_NAME = re.compile(
     r".*(\b(at|on|ts|epoch|created|updated|modified|expires|login|seen)|time|date|stamp)\b.*"
 )
+_CODE_NAME = re.compile(r"code|zip|phone|version|\b(fax|isbn|ean|sku|ssn)\b|\b(id|number|no|name)$")
 _STAR = re.compile(r"\*\s*(,|from\b)")
 _BOOKKEEPING = re.compile(
     r"django_.*|_?(schema|prisma|knex)_migrations|ar_internal_metadata|alembic_version|flyway_schema_history"
@@ -274,9 +275,9 @@ def _read_table(database: Database, name: str, entry: Entry, reading: Reading, l
             ):
                 (sample,) = _sample_columns(database, name, size, [conversion], limits)
             cells = tuple(cell if cell is None or is_nameable(cell) else "" for cell in sample)
-            columns.append(
-                Column(name, column, _infer_kind(column, cells, column in keys), cells, conversion)
-            )
+            numerals = _read_numerals(column, sample) if reading.composes and column not in keys else ()
+            kind = _infer_kind(column, numerals or cells, column in keys)
+            columns.append(Column(name, column, kind, numerals or cells, conversion, bool(numerals)))
     return Table(name, tuple(columns), size, tuple(entry.primary))
 
 
@@ -333,6 +334,15 @@ def is_nameable(cell: Cell) -> bool:
     if isinstance(cell, str):
         return len(cell) <= MAX_VALUE_CHARS and cell.isprintable() and any(map(str.isalnum, cell))
     return isinstance(cell, int | float) and math.isfinite(cell)
+
+
+def _read_numerals(name: str, cells: Sequence[Cell]) -> tuple[Cell, ...]:
+    """Return the numbers of a column that stores quantities as text; nothing for any other, such as postal codes."""
+    texts = [cell for cell in cells if cell not in (None, "")]
+    are_numbers = all(isinstance(one, str) and len(one) <= 15 and _NUMBER.fullmatch(one) for one in texts)
+    if not texts or not are_numbers or _CODE_NAME.search(spell_name(name)):
+        return ()
+    return tuple((float(cell) if "." in str(cell) else int(cell)) if cell else None for cell in cells)
 
 
 def _infer_kind(name: str, cells: Sequence[Cell], is_key: bool) -> Kind:

@@ -18,11 +18,12 @@ from symphony_fl.data.errors import DataError
 from symphony_fl.data.examples import Example
 from symphony_fl.data.tables import Table
 from symphony_fl.data.templates import parse_template
-from symphony_fl.learning.skills.base import SkillError, Task, Vote, check_difficulty, is_reserved
+from symphony_fl.learning.skills.base import CONTROL, SkillError, Task, Vote, check_difficulty, is_reserved
 from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer, QueryResult
 from symphony_fl.learning.skills.datasets.row_sets import Partition, RowSet, RowSource, split_rows
 from symphony_fl.learning.skills.sql.text2sql import extract_query
 from symphony_fl.sources.databases.answers import run_query
+from symphony_fl.sources.databases.control import load_control
 from symphony_fl.sources.databases.files import stamp_database
 from symphony_fl.sources.databases.generator import Draft, Generator, divide_database
 from symphony_fl.sources.databases.linking import describe_tables
@@ -60,7 +61,6 @@ class DatabaseSkill(PromptAnswer):
     questions: str = ""
     shapes: tuple[str, ...] = ()
     reading: Reading = DEFAULT_READING
-    composes: bool = False
     candidates: int = 0
     reads_source, fixed_options = True, ("metric", "template")
 
@@ -80,7 +80,7 @@ class DatabaseSkill(PromptAnswer):
     def generator(self) -> Generator:
         """The generator of this agent's tables and shapes. Raises SkillError."""
         with self._naming_errors(f"{self.path}: "):
-            shares = divide_database(self.schema, self.shapes or tuple(SHAPES), self.partition, self.composes)
+            shares = divide_database(self.schema, self.shapes or tuple(SHAPES), self.partition)
         return shares[self.agent % len(shares)]
 
     def load_rows(self, progress: Progress | None = None) -> RowSet:
@@ -109,8 +109,29 @@ class DatabaseSkill(PromptAnswer):
 
     @cached_property
     def validation_tasks(self) -> tuple[Task, ...]:
-        """Validation rows of the `questions` file, if any. Generated questions cannot show a gain on real ones."""
-        return self._select_validation_tasks() if self.questions and self.validation else ()
+        """Rows of the `questions` file, or else control questions. Generated ones cannot show a loss on real ones."""
+        if self.validation and self.questions and (tasks := self._select_validation_tasks()):
+            return tasks
+        return (
+            tuple(self._list_control_tasks()[: self.validation])
+            if self.validation and self.reading.composes
+            else ()
+        )
+
+    def _list_control_tasks(self) -> list[Task]:
+        file, queries = load_control()
+        schema, tasks = load_schema(file, self._choose_reading(CONTROL)), []
+        for question, sql in queries.items():
+            prompt = self._render(describe_tables(schema, question), question)
+            row = {"database": str(file), "question": question, "result": "[]"}
+            tasks.append(
+                Task(self.name, prompt, sql, OWNER_LEVEL, CONTROL, Example(0, prompt, (), (sql,), row))
+            )
+        return tasks
+
+    def _choose_reading(self, origin: str) -> Reading:
+        """Return the reading of a task's database. The owner's exclusions do not concern the control questions."""
+        return replace(self.reading, exclude=()) if origin == CONTROL else self.reading
 
     @cached_property
     def _levels(self) -> np.ndarray:
@@ -225,13 +246,12 @@ class DatabaseSkill(PromptAnswer):
 
     def build_vote(self, task: Task) -> Vote | None:
         """Return a vote among `candidates` queries, by their results on the task's database."""
+        if not self.candidates:
+            return None
+        from symphony_fl.sources.databases.voting import QueryVote  # loads sqlglot
 
-        def choose(completions: Sequence[str]) -> tuple[int, str, float]:
-            from symphony_fl.sources.databases.voting import choose_query
-
-            return choose_query(self.find_expected(task).schema, completions)
-
-        return Vote(self.candidates, choose) if self.candidates else None
+        expected = self.find_expected(task)
+        return QueryVote(self.candidates, expected.schema, expected.question, task.prompt)
 
     def score(
         self,
@@ -256,7 +276,7 @@ class DatabaseSkill(PromptAnswer):
             )
         row = task.example.columns
         with self._naming_errors():
-            schema = load_schema(row["database"], self.reading)
+            schema = load_schema(row["database"], self._choose_reading(task.origin))
         return Expected(
             schema, row["question"], task.answer, tuple(map(tuple, json.loads(row["result"]))), is_generated
         )

@@ -21,6 +21,7 @@ from symphony_fl.errors import printable
 from symphony_fl.learning.chat_endpoint import ChatEndpoint, EndpointError
 from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.skills import SkillError
+from symphony_fl.learning.skills.base import CONTROL
 from symphony_fl.learning.tasks.task_sampler import held_out
 from symphony_fl.sources.databases.files import is_database
 from symphony_fl.sources.databases.reading import Reading, matches
@@ -40,7 +41,10 @@ if TYPE_CHECKING:
     from symphony_fl.training.duration import Costs
 
 QUERY_TOKENS = 96
+DENSITY = 0.25  # at the general 0.012, the noise of the exchange slows the learning of a language
+CAPABLE_PARAMETERS = 1e9  # smaller models fail most attempts, so that attempts only double a step's cost
 _INHERITED = ("linking", "exclude", "reveal", "grammar", "candidates")
+_NEW_RUN = {"linking": "auto", "grammar": "composed", "candidates": 8}
 _ROW_OPTIONS = {"metric", "prompt", "answer", "template", "rewards", "documents", "split", "config", "kind"}
 _PARTITIONS = (("iid", ""), ("column", "table"), ("column", "shape"))
 
@@ -54,7 +58,8 @@ class Databases(Source):
     unused_options = ("documents", "labels", "layout")
     exported_options = ("name", "metric", "template", "max_new_tokens", "stop", "multiline", *_INHERITED)
     template_fields = ("tables", "question")
-    is_generated = True
+    is_generated = has_control = True
+    min_steps = 36
 
     @property
     def selector(self) -> Values:
@@ -79,7 +84,7 @@ class Databases(Source):
         return bool(databases)
 
     def prepare_options(self, options: Values, earlier: RowsOptions | None) -> Values:
-        inherited = earlier.model_dump(include=set(_INHERITED)) if earlier else {"linking": "auto"}
+        inherited = earlier.model_dump(include=set(_INHERITED)) if earlier else _NEW_RUN
         return inherited | options | self.selector
 
     def read(self, rows: RowsOptions, earlier: RowsOptions | None, report: Report) -> None:
@@ -94,16 +99,28 @@ class Databases(Source):
         return {"rows": [{"max_new_tokens": QUERY_TOKENS} | plan.given]}
 
     def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
-        # Scaled like the supervised loss, which would otherwise outweigh the policy gradient tenfold.
-        scaling = {"normalization": "token", "scale_rewards": "group"}
-        learner = scaling | {"learning_rate": 4e-3, "steps": 2, "supervised": 6}
-        return {"selfplay": "queries", "learner": learner if general["learner"].get("supervised") else {}}
+        from symphony_fl.training.scaling import count_parameters
+
+        values: Values = {"selfplay": "queries"}
+        if general["learner"].get("supervised"):
+            # Scaled like the supervised loss, which would otherwise outweigh the policy gradient tenfold.
+            learner = {"normalization": "token", "scale_rewards": "group", "temperature": 0.7}
+            values["learner"] = learner | {"learning_rate": 4e-3, "supervised": 12, "warmup": 2}
+            if count_parameters(plan.recipe) >= CAPABLE_PARAMETERS:
+                values["learner"] |= {"supervise": "unsolved", "supervised": 6}
+        if general["exchange"]["selection"]["name"] == "topk":
+            values["exchange"] = {"selection": {"name": "topk", "density": DENSITY}}
+        return values
 
     def list_constraints(self, rows: RowsOptions) -> Iterable[tuple[str, object, str]]:
         has_columns = rows.test or rows.questions or not (rows.source or rows.files)
         for key in ("prompt", "answer"):
             yield key, has_columns, "names a column of --questions or --test, but there is neither"
-        yield "grammar", rows.candidates, "its queries leave out the joins; set tasks.rows.candidates=8"
+        yield (
+            "grammar",
+            rows.candidates,
+            "its queries leave out the joins; set tasks.rows.candidates=8, or tasks.rows.grammar=templates",
+        )
         are_known = len(set(rows.shapes) & set(SHAPES)) == len(rows.shapes)
         yield "shapes", are_known, f"must be distinct names among {', '.join(SHAPES)}"
         fix = "a database can be divided only by column:table or column:shape; with iid, agents share its tables"
@@ -131,7 +148,7 @@ class Databases(Source):
 
     def build_skill(self, recipe: Recipe, rows: RowsOptions, **fields: Any) -> DatabaseSkill:
         fields["template"] = rows.template or choose_template(chat=recipe.tasks.prompt == "chat")
-        fields |= {"composes": rows.grammar == "composed", "candidates": rows.candidates}
+        fields["candidates"] = rows.candidates
         return DatabaseSkill(
             questions=rows.questions, shapes=tuple(rows.shapes), reading=_build_reading(rows), **fields
         )
@@ -169,7 +186,7 @@ DATABASES = Databases()
 
 def _build_reading(rows: RowsOptions) -> Reading:
     """Return the options by which a skill reads its databases."""
-    return Reading(rows.linking, tuple(rows.exclude), tuple(rows.reveal))
+    return Reading(rows.linking, tuple(rows.exclude), tuple(rows.reveal), rows.grammar == "composed")
 
 
 def _check_patterns(skill: DatabaseSkill) -> None:
@@ -209,9 +226,14 @@ def report_database(recipe: Recipe, skill: DatabaseSkill, report: Report) -> Non
         report(
             f"{skill.name}: {sum(len(part.own_rows) for part in parts):,} training questions besides generated ones"
         )
-        if not skill.validation_tasks:
-            report(f"{skill.name}: no validation, and so no gate; that takes about 40 questions")
-    elif recipe.tasks.validation:
+    if any(task.origin == CONTROL for task in skill.validation_tasks):
+        report(
+            f"{skill.name}: validation uses bundled questions, only to detect a worse model; "
+            "give at least 40 of your own with --questions"
+        )
+    elif skill.questions and not skill.validation_tasks:
+        report(f"{skill.name}: no validation, and so no gate; that takes about 40 questions")
+    elif recipe.tasks.validation and not skill.questions:
         report(f"{skill.name}: there is no validation without real questions; name them with --questions")
     tasks = held_out([skill.name], recipe.tasks.held_out, recipe.tasks.held_out_seed)
     if tasks[0].difficulty != OWNER_LEVEL:

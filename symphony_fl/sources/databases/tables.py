@@ -21,6 +21,7 @@ class Column:
     """A column, and its values in the sampled rows. A value that no question can name is an empty text.
 
     `conversion` is the SQL by which queries read it, if it has blanks for NULLs or holds Unix times.
+    `has_numerals` says that its numbers are stored as text, which SQLite would sort as 1, 10, 2.
     """
 
     table: str
@@ -28,6 +29,7 @@ class Column:
     kind: Kind = field(compare=False)
     cells: tuple[Cell, ...] = field(compare=False, repr=False)
     conversion: str = field(default="", compare=False, repr=False)
+    has_numerals: bool = field(default=False, compare=False, repr=False)
 
     def is_converted_in(self, sql: str) -> bool:
         """Return whether `conversion` applies to a query: unless that tests for blanks, or computes with Unix times."""

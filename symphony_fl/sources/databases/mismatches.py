@@ -1,0 +1,150 @@
+"""Signs that a query does not match its question. A small model often drops a part of a question, or adds one."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from typing import Any
+
+from sqlglot import exp
+
+from symphony_fl.learning.executors.sql import parse
+from symphony_fl.sources.databases.grammar.wording import NUMBERS, find_entry, load_phrases
+from symphony_fl.sources.databases.linking import MAX_VALUES, find_values, list_terms
+from symphony_fl.sources.databases.names import contains_words, spell_name, split_words
+from symphony_fl.sources.databases.resolver import Resolved
+from symphony_fl.sources.databases.schema import Column, Schema, Table
+
+_HIGH = "most|max|maximum|(high|larg|great|bigg|long|heavi|tall)est"
+_LOW = "least|min|minimum|(low|small|few|short|light|cheap)est"
+_MORE = (
+    "above|over|after|exceed\\w*|at_least|(more|greater|higher|larger|bigger|longer|later)( \\w+){0,2} than"
+)
+_LESS = "below|under|before|at_most|(less|fewer|lower|smaller|shorter|earlier)( \\w+){0,2} than"
+_EXTREME = "\\w+est|most|least|top|first|last|worst"
+_SORT = "sort\\w*|order|ordered|rank\\w*|alphabetic\\w*"
+_CUES = {  # by a pattern in the SQL: the English words that ask for it, and others that allow it
+    r"avg\(": ("average|mean", "avg"),
+    r"^select \*": ("", "info\\w*|details?|everything|data|records?|rows?"),
+    r"sum\(": ("sum|total(?! (number|count))", "total|many|much|number|combined|overall|most|top"),
+    r"count\(": (
+        "",
+        "many|numbers?|counts?|most|least|fewest|than|at_\\w+|more|only|exactly|often|frequen\\w+",
+    ),
+    r"^select((?! from ).)*(count|sum)\(": ("how many|count|(the|total) number of", ".*"),
+    r"max\(| desc\b": (
+        f"{_HIGH}|descending|decreasing|reverse\\w*",
+        f"(?!{_LOW})({_EXTREME})|high|old|desc|any|all",
+    ),
+    r"min\(|order by (?!.* desc\b)": (f"{_LOW}|ascending|increasing", f"(?!{_HIGH})({_EXTREME})|{_SORT}|any"),
+    r" limit ": ("", f"{_EXTREME}|{_HIGH}|{_LOW}"),
+    r" limit |max\(|min\(": (f"{_HIGH}|{_LOW}|(old|young|earli|lat|new)est", ".*"),
+    r"order by": ("sort\\w*|ordered by|order of|alphabetic\\w*|\\w+scending", ".*"),
+    r"group by": ("", f"each|every|per|by|different|than|at_\\w+|more|only|exactly|and the|{_EXTREME}"),
+    r"group by|^(?!.*(count|sum|avg|min|max)\()": ("each|per", ".*"),
+    r" not |<>|except|is null": ("not|no|never|without|except|t", "other|missing|unknown|known|empty"),
+    r" or | in \((?!select)|union": ("or(?! (more|less|fewer|later|earlier|equal))", "and"),
+    r"distinct|group by": ("distinct|different|unique", ".*"),
+    r" like ": (
+        "contain\\w*|substring|letters?",
+        "words?|start\\w*|begin\\w*|end\\w*|like|includ\\w*|in (its|their)",
+    ),
+    r" >=? ": (_MORE, f"(?!{_LESS})\\w+er|more|since|no|not"),
+    r" <=? ": (_LESS, f"(?!{_MORE})\\w+er|less|until|prior|up to|no|not"),
+    r" [<>]= ": (
+        "at_least (?!one|1)\\w+|at_most|or (more|less|fewer)",
+        "at_least|or|no|not|since|up to|between",
+    ),
+    r" between ": ("between", "from|range"),
+    r"intersect": ("both", "and|also"),
+}
+
+
+class Question:
+    """The words of a question, and the names and cells of `tables` that it mentions."""
+
+    def __init__(self, schema: Schema, tables: list[Table], text: str) -> None:
+        self.words, self.terms = split_words(text), list_terms(text, has_topics=False)
+        self.text = re.sub(r"\bat (least|most)\b", r"at_\1", " ".join(self.words))
+        self.words += tuple(str(NUMBERS.index(word)) for word in self.words if word in NUMBERS)
+        self.cells = [
+            (column, cell)
+            for column, cells in find_values(schema, tables, text).items()
+            for cell in cells
+            if isinstance(cell, str) and (cell in text or not cell.isupper())  # the code ARE is not the word
+        ][:MAX_VALUES]
+        self.tables = [one.name for one in tables if list_terms(one.name, has_topics=False) <= self.terms]
+        self.values = {split_words(cell) for _, cell in self.cells}
+        self.values |= {(word,) for word in self.words if word[0].isdigit() and word != "1"}
+        columns = [column for table in tables for column in table.columns]
+        names = [list_terms(name, has_topics=False) for one in columns for name in (one.table, one.name)]
+        self.named = {term for terms in names if 2 * len(terms & self.terms) >= len(terms) for term in terms}
+        self.named &= self.terms
+
+    def has_cue(self, pattern: str) -> bool:
+        """Return whether whole words of the question match a regular expression."""
+        return _has_cue(pattern, self.text)
+
+    def count_mismatches(self, query: Resolved) -> Counter[str]:
+        """Count the names, values and operations that a query misses or adds. Raises SqlError if it is malformed."""
+        tree = parse(query.sql)
+        for join in tree.find_all(exp.Join):
+            join.set("on", None)
+        used = " ".join(node.name for node in tree.find_all(exp.Identifier, exp.Literal))
+        literals = [split_words(node.name) for node in tree.find_all(exp.Literal) if _is_value(node)]
+        shown = {node.name.lower() for node in tree.find_all(exp.Column) if not _is_implied(node)}
+        counts: Counter[str] = Counter()
+        counts["missing name"] = len(self.named - list_terms(used, has_topics=False))
+        counts["added name"] = sum(
+            not self._mentions(one) for one in set(query.columns) if one.name.lower() in shown
+        )
+        counts["missing value"] = sum(
+            not any(contains_words(literal, value) for literal in literals) for value in self.values
+        )
+        counts["added value"] = sum(not self._has_value(literal) for literal in literals)
+        counts["repetition"] = len(tree.selects) - len(set(tree.selects))
+        owners = {name.lower() for name in (*self.tables, *(column.table for column in query.columns))}
+        counts["added table"] = sum(node.name.lower() not in owners for node in tree.find_all(exp.From))
+        counts["unnamed groups"] = bool(tree.args.get("group")) and all(
+            one.find(exp.AggFunc) for one in tree.selects
+        )
+        sql = re.sub(r"'[^']*'|\"[^\"]*\"", "x", tree.sql("sqlite").lower())
+        quoted = set(split_words(spell_name(used)))  # `average` asks for nothing if it is a column's name
+        rest = " ".join(word for word in self.text.split() if word not in quoted)
+        for pattern, (asking, allowing) in _CUES.items():
+            if re.search(pattern, sql):
+                counts["added operation"] += not (self.has_cue(asking) or self.has_cue(allowing))
+            else:
+                counts["missing operation"] += _has_cue(asking, rest)
+        return counts
+
+    def _mentions(self, column: Column) -> bool:
+        """Return whether the question has a word of a column's name, a synonym, or an adjective such as `older`."""
+        words, table = spell_name(column.name).split(), list_terms(column.table, has_topics=False)
+        words += [load_phrases()["synonyms"].get(word, "") for word in words]
+        terms = list_terms(" ".join(words + (find_entry("adjectives", column) or [])), has_topics=False)
+        return bool((terms - table or terms) & self.terms)
+
+    def _has_value(self, literal: tuple[str, ...]) -> bool:
+        """Return whether each word of a value starts a word of the question, as `F` does for `female`."""
+        return all(
+            any(word == part or (part.isalpha() and word.startswith(part)) for word in self.words)
+            for part in literal
+        )
+
+
+def _has_cue(pattern: str, text: str) -> bool:
+    return bool(pattern and re.search(rf"\b({pattern})\b", text))
+
+
+def _is_value(literal: Any) -> bool:
+    """Return whether a question would state a literal, unlike a date format or the 1 of `LIMIT 1`."""
+    return isinstance(literal.parent, exp.Predicate | exp.Neg | exp.Limit) and literal.name not in ("0", "1")
+
+
+def _is_implied(column: Any) -> bool:
+    """Return whether a question need not name a column: one that groups, or is equated with a text or a key."""
+    parent = column.parent
+    return isinstance(parent, exp.Group) or (
+        isinstance(parent, exp.EQ | exp.NEQ) and not parent.expression.is_number
+    )
