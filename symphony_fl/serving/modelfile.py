@@ -51,6 +51,11 @@ def build_modelfile(recipe: Recipe, skill_name: str, report: Callable[[str], Non
             report(f"warning: a Modelfile cannot hold the stop string {stop!r}; pass it with each request")
     if form.get("stop_after"):
         report("warning: Ollama cannot stop after a marked answer, so completions may continue beyond it")
+    if any(rows.grammar == "composed" for rows in recipe.tasks.rows):
+        report(
+            "warning: this model leaves out joins, which Ollama cannot add; serve it with sf.load, or train with "
+            "tasks.rows.grammar=templates"
+        )
     if len(list_input_columns(skill)) > 1 or getattr(skill, "reads_source", False):
         report("note: the run's prompts have several parts; the model card shows the text to send")
     settings = {"temperature": 0, "repeat_penalty": 1, "num_predict": recipe.learner.max_new_tokens}

@@ -71,12 +71,12 @@ def test_the_owners_questions_keep_their_places(plan, shop, tmp_path, sql, targe
 
 
 def test_the_solvers_record_and_the_shared_reward_steer_the_shapes(plan, shop, tmp_path):
-    fresh = build_learner(plan(shop), tmp_path).proposer
+    fresh = build_learner(plan(shop, "tasks.rows.grammar=templates"), tmp_path).proposer
     solved, unsolved, mixed = (("shop", LEVELS[shape]) for shape in ("lookup", "join", "count"))
     counts = {solved: Counts(40, 40, 10, 0), unsolved: Counts(40, 0, 10, 0), mixed: Counts(40, 20, 10, 10)}
     targets, prompts = map(replace(fresh, counts=counts).weigh_shapes, (estimate_failure_rate, learnability))
     priors = fresh.weigh_shapes(learnability)
-    assert targets[solved] < priors[solved] / 3 and targets[unsolved] > 1.5 * priors[unsolved]
+    assert targets[solved] < priors[solved] / 3 and targets[unsolved] > 2 * priors[unsolved]
     assert prompts[unsolved] < priors[unsolved] / 2 and prompts[mixed] > 2 * priors[mixed]
     assert replace(fresh, needs={mixed: 2.0}).weigh_shapes(learnability)[mixed] > 1.5 * priors[mixed]
 
@@ -120,7 +120,7 @@ def test_a_written_question_needs_its_values_and_a_round_trip(
         tasks, _ = learner.proposer.propose(learner.gradient, 1, meter)
         server.shutdown()
     assert [verdict.fault for verdict in meter.verdicts] == [fault]
-    assert len(tasks) == 4 and sum("Please" in task.prompt for task in tasks) == (not fault)
+    assert len(tasks) == 4 and sum("Please," in task.prompt for task in tasks) == (not fault)
 
 
 def test_the_backward_writer_trains_the_adapter_and_a_local_one_does_not(plan, shop, tmp_path, chat_model):

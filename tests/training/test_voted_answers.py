@@ -7,6 +7,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 import torch
+from random_models import random_model
 from shop_database import write_shop
 
 import symphony_fl as sf
@@ -15,11 +16,13 @@ from clients.agents.greedy_answers import Answers
 from symphony_fl.build.components import build_row_skill, list_validation_tasks
 from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_policy
 from symphony_fl.examples import DATA
+from symphony_fl.learning.model.forward_choice import forward_of
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.rl.sampling import GreedyAnswer, generate, generate_answers
 from symphony_fl.learning.rl.shared_prompts import completion_logprobs
 from symphony_fl.learning.rl.supervised import Supervision
 from symphony_fl.learning.skills import get_skill
+from symphony_fl.serving.modelfile import build_modelfile
 from symphony_fl.sources.databases.resolver import resolve_query
 from symphony_fl.sources.databases.skill import LEVELS, DatabaseSkill
 
@@ -116,3 +119,24 @@ def test_control_questions_keep_the_last_adapter_that_is_not_clearly_worse(plan,
             validation.validate_adapter(recipe_policy(recipe), recipe, round, home)["validation/best_round"]
         )
     assert best == [0, 0, 2, 3, 3]
+
+
+def test_a_modelfile_warns_of_the_missing_joins(plan):
+    lines = []
+    build_modelfile(plan(SHOP), "", lines.append)
+    assert "leaves out joins" in str(lines)
+
+
+def test_a_model_whose_cache_cannot_be_copied_searches_with_one_beam(plan):
+    tokenizer, forward = recipe_policy(plan(SHOP)).base.tokenizer, forward_of(random_model("lfm2").eval())
+    vote = SimpleNamespace(
+        candidates=4, allows=lambda *_: True, choose=lambda texts, _: (0, "|".join(texts), 1.0)
+    )
+    prompts, options = (
+        [Prompt(text, vote=vote) for text in ("a", "b c")],
+        {"max_new_tokens": 4, "temperature": 0, "seed": None},
+    )
+    greedy = [generate(forward, tokenizer, [prompt], **options).texts[0] for prompt in prompts]
+    assert (
+        not forward.forks_cache and generate_answers(forward, tokenizer, prompts, **options).texts == greedy
+    )

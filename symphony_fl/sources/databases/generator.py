@@ -15,6 +15,7 @@ from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.learning.skills.base import is_reserved
 from symphony_fl.learning.skills.datasets.row_sets import Partition
 from symphony_fl.sources.databases.linking import describe_tables
+from symphony_fl.sources.databases.names import contains_words, split_words
 from symphony_fl.sources.databases.phrases import Phraser
 from symphony_fl.sources.databases.queries import ComposedQuery, Query
 from symphony_fl.sources.databases.schema import Schema
@@ -120,9 +121,9 @@ class Generator:
 
         question, sql = compose_request(self.schema, table, shape, rng)
         tree, resolved = parse_one(sql, read="sqlite"), resolve_query(self.schema, sql)
-        values = tuple(
-            one.name for one in tree.find_all(exp.Literal) if isinstance(one.parent, exp.Predicate)
-        )
+        literals = [one.name for one in tree.find_all(exp.Literal) if isinstance(one.parent, exp.Predicate)]
+        # A writer need not state a value that the question only implies, such as a flag's 1.
+        values = tuple(one for one in literals if contains_words(split_words(question), split_words(one)))
         anchors = [self.schema.tables[one.name].columns[0] for one in tree.find_all(exp.Table)]
         return question, ComposedQuery(table, sql, (*anchors, *resolved.columns), values), resolved.sql
 
