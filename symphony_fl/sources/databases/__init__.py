@@ -10,6 +10,7 @@ phrases.py    a generated query as an English question; generator.py: checked qu
 scoring.py    comparison of a completion's result with the expected one
 questions.py  an owner's questions, with their SQL or their results
 answers.py    execution of an answer on the live data
-grammar/      composed questions; resolver.py: their joins and names; voting.py: the choice among queries
+grammar/      composed questions; resolver.py: their joins and names; control.py: a check for regressions
+voting.py     the choice among queries; vocabulary.py: their words; mismatches.py, repairs.py: their mistakes
 source.py     the kind; skill.py: its skill; results.py: a query's rows as text; selfplay/: its proposer
 """
