@@ -98,9 +98,11 @@ class QueryVote:
         while pending and len(seen) < MAX_CANDIDATES:
             index, text, repairs, bound = pending.popleft()
             query = resolve_query(self.schema, text)
+            if query.sql in seen:
+                continue
             with suppress(SqlError, SqlglotError, RecursionError):
                 signs = self._question.count_mismatches(query)
-                if query.sql in seen or (penalty := _sum_penalties(signs)) >= bound:
+                if (penalty := _sum_penalties(signs)) >= bound:
                     continue
                 seen.add(query.sql)
                 result = self._run(query.sql)
