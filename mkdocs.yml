@@ -21,6 +21,7 @@ nav:
       - Train on your data: train.md
       - Train on a database: databases.md
       - Train on documents: documents.md
+      - Train with tools: environments.md
       - Self-play: self-play.md
       - Use a trained model: use.md
       - Models and exports: models.md

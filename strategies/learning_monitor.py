@@ -8,10 +8,12 @@ from logging import INFO, WARNING
 from flwr.common import log
 
 from symphony_fl.errors import printable
+from symphony_fl.learning.environments.episode import ENDINGS
 from symphony_fl.metrics.history import History
 from symphony_fl.metrics.validation import PREFIX, read_validation
 from symphony_fl.storage.completions import Completion, read_completions
 from symphony_fl.storage.folders import home_folder
+from symphony_fl.storage.transcripts import parse_transcript
 from symphony_fl.tracking.tracker import Tracker
 
 ACCURACY_DROP = 0.05  # below the best so far; causes a warning
@@ -60,6 +62,7 @@ class LearningMonitor:
         """Warn, once per problem, about a round's rewards, falling accuracy, self-play and degenerate completions."""
         self._check_rewards(round, metrics)
         self._check_accuracy(round, metrics)
+        self._check_episodes(round, metrics)
         if metrics.get("proposals/accepted") == 0:
             self.warn_once("labels", f"note: no proposal passed the label check in round {round}")
         if metrics.get("selfplay/share", 1.0) < 1:
@@ -135,6 +138,17 @@ class LearningMonitor:
                 "learner.max_new_tokens, raise learner.samples, or set learner.supervised for rows with answers",
             )
 
+    def _check_episodes(self, round: int, metrics: Mapping[str, float]) -> None:
+        """Warn about any time-out, and about frequent failed calls, cut results and episodes without a reply."""
+        findings = {f"ended_{name}": f"episodes in round {round} {text}" for name, text in ENDINGS.items()}
+        findings["failed_calls"] = (
+            f"tool calls in round {round} failed; read the episodes with `symphony report`"
+        )
+        findings["cut_results"] = f"tool results in round {round} were cut (tasks.rows.observation_tokens)"
+        for name, finding in findings.items():
+            if (share := metrics.get(f"sampled/{name}", 0.0)) > MAX_TRUNCATED * (name != "ended_timeout"):
+                self.warn_once(name, f"warning: {share:.0%} of the {finding}")
+
     def _check_accuracy(self, round: int, metrics: Mapping[str, float]) -> None:
         """Track the best mean held-out accuracy, and warn once if it falls more than `ACCURACY_DROP` below that."""
         if (accuracy := metrics.get("accuracy/mean")) is None:
@@ -153,4 +167,10 @@ def _log_completion(row: Completion) -> None:
     """Log one line with a completion's reward, the end of its prompt and the start of its text."""
     prompt = row.prompt if len(row.prompt) <= 70 else f"...{row.prompt[-67:]}"
     reward = "none" if row.reward is None else f"{row.reward:.2f}"
-    log(INFO, "symphony:   [%s] %s -> %s", reward, printable(prompt), printable(row.completion, 160))
+    log(
+        INFO,
+        "symphony:   [%s] %s -> %s",
+        reward,
+        printable(prompt),
+        printable(row.completion, 400 if parse_transcript(row.completion) else 160),
+    )

@@ -91,6 +91,8 @@ def publish(
     if completions := read_completions(home_folder(folder, 0)):  # on devices, they stay there
         table = {"columns": Completion._fields, "data": completions}
         tracker.table(write_json(folder / "completions.json", table))
+        if any(rows.env or rows.tools for rows in recipe.tasks.rows):
+            tracker.traces([row for row in completions if (row.round, row.split) == completions[-1][:2]])
     if history.rounds("evaluate"):
         if recipe.tracking.plots:
             from symphony_fl.reports.plots import plot_run  # loads matplotlib

@@ -106,7 +106,8 @@ def _summarize_answers(answers: Answers, recipe: Recipe, number: int) -> tuple[d
     metrics |= {f"held_out/{rows.name}": float(counts[rows.name]) for rows in recipe.tasks.rows}
     rewarded = [(tasks[index], answer) for index, answer in answered if np.isfinite(answer.reward)]
     if any(
-        one.reward != one.score or getattr(get_skill(task.skill), "rewards", None) for task, one in rewarded
+        one.reward != one.score or getattr(get_skill(task.skill), "has_rewards", False)
+        for task, one in rewarded
     ):
         metrics["reward/held_out"] = float(np.mean([one.reward for _, one in rewarded]))
         metrics["reward/clipped"] = float(np.mean([_is_clipped(task, one.reward) for task, one in rewarded]))

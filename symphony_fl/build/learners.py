@@ -20,6 +20,7 @@ from symphony_fl.build.resources import apply_resources, get_local_device
 from symphony_fl.build.samplers import build_row_sampler, name_reward_cells, recipe_emphasis, recipe_sampler
 from symphony_fl.build.sources import (
     find_proposing_source,
+    find_starting_source,
 )
 from symphony_fl.config.learning import (
     EpisodicOptions,
@@ -90,7 +91,7 @@ def recipe_start(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.nda
         folders = adapters_in(Path(recipe.adapter.start).expanduser())
         start = np.stack([load_adapter(folder, policy.layout) for folder in folders]).mean(0)
         return start, start_base(policy, start)
-    source = find_proposing_source(recipe)
+    source = find_starting_source(recipe)
     bootstrap = source.build_warm_start(recipe) if source else _build_bootstrap(recipe, round=0)
     if bootstrap is None:
         return policy.initial(recipe.seed), policy.base.digest
@@ -130,6 +131,8 @@ def start_name(recipe: Recipe, agent: int = 0) -> str:
     It is "" if the initial adapter is not trained. Needs no torch.
     """
     options, learner = recipe.selfplay, recipe.learner
+    if any(rows.warm_start for rows in recipe.tasks.rows):
+        return f"start-{recipe.digest[:12]}"
     if (
         not isinstance(options, SelfPlayOptions)
         or not options.bootstrap
@@ -293,7 +296,8 @@ def task_form(recipe: Recipe) -> TaskForm:
     """Return the format in which tasks become prompts."""
     from symphony_fl.learning.prompts.task_form import TaskForm
 
-    return TaskForm(recipe.tasks.prompt == "chat", recipe.tasks.system, recipe.tasks.thinking)
+    tasks = recipe.tasks
+    return TaskForm(tasks.prompt == "chat", tasks.system, tasks.thinking, tasks.tool_format == "native")
 
 
 def grpo_settings(recipe: Recipe) -> GRPOSettings:

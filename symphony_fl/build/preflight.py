@@ -211,6 +211,8 @@ def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: R
         f"exceed the model's context of {model.context} tokens; shorten them or lower learner.max_new_tokens",
         fatal=True,
     )
+    if skill.runs_tools:  # its source tries an episode
+        return
     rendered = [bool(form.read_rendered(model, task)) for task in tasks]
     flag(
         [has_chat_markup(task.prompt) and not is_used for task, is_used in zip(tasks, rendered, strict=True)],

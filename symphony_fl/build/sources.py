@@ -66,7 +66,8 @@ class Source:
     proposers: tuple[type[ComponentOptions], ...] = ()  # its choices of `selfplay`, registered with it
     own_options: tuple[str, ...] = ()  # of `tasks.rows`; other kinds reject them
     unused_options: tuple[str, ...] = ()  # of `tasks.rows`; this kind rejects them
-    exported_options: tuple[str, ...] = ()  # of `tasks.rows`, with which `load` opens an export on a database
+    exported_options: tuple[str, ...] = ()  # of `tasks.rows`, with which `load` opens an export
+    load_arguments: tuple[str, ...] = ()  # of `load`, which replace the run's inputs; an export needs one
     template_fields: tuple[str, ...] = ()  # in their required order; empty: any
     is_generated = (
         False  # tasks have no epoch and many right answers, and only `tasks.rows.questions` are real
@@ -112,6 +113,9 @@ class Source:
         """Return (option, whether it is valid, the fix) for options of `tasks.rows`. Defaults always pass."""
         return ()
 
+    def check_recipe(self, recipe: Recipe) -> None:
+        """Raise RecipeError unless the recipe's other sections suit this kind. Reads no data."""
+
     def check_proposer(self, recipe: Recipe) -> None:
         """Raise RecipeError unless the recipe suits its `selfplay`, which is one of `proposers`."""
 
@@ -138,6 +142,10 @@ class Source:
         """Return the subclass of `GRPO` that the proposers need, if any."""
         return None
 
+    def adjust_costs(self, recipe: Recipe, costs: Any) -> Any:
+        """Return `training.duration.Costs` with this kind's lengths, if its rows do not show them."""
+        return costs
+
     def estimate_proposer(self, recipe: Recipe, costs: Any) -> tuple[float, float]:
         """Return the proposer's seconds before round 1 and per round, from `training.duration.Costs`."""
         return 0.0, 0.0
@@ -156,6 +164,12 @@ def get_source(rows: RowsOptions) -> Source:
     raise RecipeError(
         f"tasks.rows.kind = {rows.kind!r:.80}: no plug-in provides it; install one, or remove it"
     )
+
+
+def find_starting_source(recipe: Recipe) -> Source | None:
+    """Return the kind that may train the initial adapter: that of the `selfplay`, or one whose rows ask for it."""
+    asking = (get_source(rows) for rows in recipe.tasks.rows if rows.warm_start)
+    return find_proposing_source(recipe) or next(asking, None)
 
 
 def find_proposing_source(recipe: Recipe) -> Source | None:

@@ -60,6 +60,7 @@ def check_rows(recipe: Recipe) -> None:
                     "(starting with / or ~)"
                 )
         _check_row_options(recipe, rows)
+        get_source(rows).check_recipe(recipe)
 
 
 def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
@@ -146,7 +147,7 @@ def _check_supervision(recipe: Recipe) -> None:
 def _load_rows(recipe: Recipe, options: RowsOptions) -> None:
     """Read and partition a skill's data and load its reward functions, so that faults show before the run."""
     rows, progress = localize_rows(options), partial(print, file=sys.stderr)
-    if rows.metric == "reward" and not rows.rewards:
+    if rows.metric == "reward" and not build_row_skill(recipe, options).has_rewards:
         raise SkillError(f"rows of {rows.name!r}: metric reward needs reward functions in rewards")
     if len(rows.reward_weights) not in (0, len(rows.rewards)):
         raise SkillError(f"rows of {rows.name!r}: reward_weights must have one weight per reward function")
@@ -197,8 +198,12 @@ def _check_form(recipe: Recipe) -> None:
     """Check that chat prompts have chat skills and a pretrained model, and that plain ones set no chat options."""
     tasks = recipe.tasks
     if tasks.prompt != "chat":
-        for name, value in (("system", tasks.system), ("thinking", tasks.thinking)):
-            if value:
+        for name, value in (
+            ("system", tasks.system),
+            ("thinking", tasks.thinking),
+            ("tool_format", tasks.tool_format),
+        ):
+            if value != type(tasks).model_fields[name].default:
                 raise RecipeError(f"tasks.{name} = {value!r}: has no effect unless tasks.prompt is 'chat'")
         return
     if not registry.get_model_spec(recipe.model.name).pretrained:

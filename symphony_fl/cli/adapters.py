@@ -14,6 +14,7 @@ import typer
 
 from symphony_fl.cli.arguments import ResultFile, check_folder, write_result
 from symphony_fl.cli.gateway import RunFolder, announce_run, run_of
+from symphony_fl.data.errors import RowError
 from symphony_fl.errors import printable
 
 if TYPE_CHECKING:
@@ -68,7 +69,10 @@ def chat(
     selected = predictor.skill
     policy = loaded_run.policy(chosen)
     if selected is not None or recipe.tasks.rows:
-        example = render_input(policy, recipe, selected, "YOUR LINE").text
+        try:
+            example = render_input(policy, recipe, selected, "YOUR LINE").text
+        except RowError:  # several environments
+            example = "ENVIRONMENT: YOUR LINE"
     else:
         example = held_out([skill or recipe.tasks.skills[0]], 1, recipe.tasks.held_out_seed)[0].prompt
     print(f"{'this device' if device else f'agent {agent}'}; example prompt: {example!r}")
@@ -82,6 +86,9 @@ def chat(
             continue
         if reply.confidence is None:
             print(f"not answered: {reply.problem}")
+            continue
+        if getattr(selected, "runs_tools", False):
+            print("\n".join(printable(line, len(line)) for line in reply.completion.split("\n")))
             continue
         origin = f"; {'replaced' if reply.replaced else 'read in'} {reply.completion!r}"
         is_verbatim = reply.answer == reply.completion.strip()
@@ -197,7 +204,7 @@ def eval_(
     result = summarize_rows(rows)
     is_reward = metric == "reward" if metric else not loaded_run.recipe.has_answers
     _print_errors(rows, errors, is_reward=is_reward)
-    _print_parts(result)
+    _print_parts(result, "kind" if any(one.kinds for one in loaded_run.recipe.tasks.rows) else "field")
     if result["replaced"]:
         print(
             f"{result['replaced']:,} of {len(rows):,} completions give no label and are scored as written; predict "
@@ -239,8 +246,8 @@ def _print_errors(rows: list[Answered], limit: int, *, is_reward: bool) -> None:
             print(f"    gold {row.answer[:200]!r}, got {row.completion[:200]!r}{credit}")
 
 
-def _print_parts(result: dict[str, Any]) -> None:
-    """Print the breakdown in a `summarize_rows` result: scores by skill, by class label and by JSON field."""
+def _print_parts(result: dict[str, Any], part: str) -> None:
+    """Print the breakdown in a `summarize_rows` result: scores by skill, by label, and by `part`: field or kind."""
     from symphony_fl.reports.tables import Table
 
     for name, score in result["skills"].items() if len(result["skills"]) > 1 else ():
@@ -255,9 +262,9 @@ def _print_parts(result: dict[str, Any]) -> None:
     if (hidden := len(labels) - MAX_PRINTED_LABELS) > 0:
         print(f"{hidden:,} labels with higher scores are listed by --json")
     for name, score in list(result["fields"].items())[:MAX_PRINTED_FIELDS]:
-        print(f"field {name[:60]!r}: {100 * score:.1f} %")
+        print(f"{part} {name[:60]!r}: {100 * score:.1f} %")
     if (hidden := len(result["fields"]) - MAX_PRINTED_FIELDS) > 0:
-        print(f"{hidden:,} rarer fields are listed by --json")
+        print(f"{hidden:,} rarer {part}s are listed by --json")
 
 
 def resolve_source(data: Path) -> str:

@@ -179,6 +179,16 @@ def up(
             "--yes", "-y", help="Accept the invitation's model and task, and share your labels' names."
         ),
     ] = False,
+    env: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="[NAME=]FILE.py:CLASS", help="Private environment for the skill NAME. Repeatable."
+        ),
+    ] = None,
+    tools: Annotated[
+        list[str] | None,
+        typer.Option(metavar="[NAME=]FILE.py", help="Private tools for the skill NAME. Repeatable."),
+    ] = None,
 ) -> int:
     """Join a run of `train --peers`, or connect this device to a network until stopped."""
     from symphony_fl.config.bindings import Bindings
@@ -193,8 +203,10 @@ def up(
         budget = parse_memory(memory_limit)
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint="--memory-limit") from None
-    inputs = [values or [] for values in (data, test, reward, unlabelled, questions, writer)]
-    is_peer = join and (yes or join.strip().startswith(PEERS_PREFIX) or any(map(lacks_name, data or ())))
+    inputs = [values or [] for values in (data, test, reward, unlabelled, questions, writer, env, tools)]
+    is_peer = join and (
+        yes or join.strip().startswith(PEERS_PREFIX) or any(map(lacks_name, data or env or ()))
+    )
     if yes and not join:
         raise typer.BadParameter("needs --join", param_hint="--yes")
     bindings = Bindings() if is_peer else parse_bindings(*inputs)

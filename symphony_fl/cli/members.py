@@ -244,7 +244,10 @@ def _list_required_options(recipe: Recipe) -> str:
 
     words = [] if (model := name_model(recipe)) in SHIPPED_MODELS else ["--model", model]
     for rows in recipe.tasks.rows:
-        words += ["--data", f"{rows.name}=FILE", *["--test", f"{rows.name}=TEST_FILE"] * bool(rows.test)]
+        words += ["--data", f"{rows.name}=FILE"] * (not rows.generated_tasks)
+        words += ["--test", f"{rows.name}=TEST_FILE"] * bool(rows.test)
+        words += ["--env", f"{rows.name}=FILE.py:CLASS"] * bool(rows.env)
+        words += ["--tools", f"{rows.name}=FILE.py"] * len(rows.tools)
         words += ["--reward", f"{rows.name}=FILE.py:FUNCTION"] * len(rows.rewards)
     for entry in (*recipe.tasks.sources, *recipe.tasks.tests):
         words += ["--source", entry]

@@ -63,10 +63,14 @@ def found_run(request: TrainRequest, device: Device, folder: Path | None, *, dry
             _say,
         )
         invitations = lobby.serve(endpoint, did)
-        rewards = "".join(f" --reward {shlex.quote(entry)}" for entry in rows.rewards)
+        inputs = " --data FILE" * (not rows.generated_tasks) + "".join(
+            f" {flag} {shlex.quote(entry)}"
+            for flag, entries in (("--reward", rows.rewards), ("--env", [rows.env]), ("--tools", rows.tools))
+            for entry in filter(None, entries)
+        )
         _say("\nSend each other member one of these secret commands. FILE is their own data.")
         for invitation in invitations:
-            _say(f"\nsymphony up --join {PEERS_PREFIX}{invitation} --data FILE{rewards}")
+            _say(f"\nsymphony up --join {PEERS_PREFIX}{invitation}{inputs}")
         _say(f"\nwaiting for them on UDP {', '.join(endpoint.addresses())}; Ctrl-C cancels the invitations")
         if (labels := lobby.wait()) != rows.labels:
             recipe, _ = shared_task.plan_shared_task(request, lambda line: None, labels)
@@ -87,7 +91,7 @@ def join_run(text: str, device: Device, needs: Needs, bind: Callable[[str], Bind
         raise EdgeError(
             "--join: a network's device serves many runs, so it takes --data NAME=PATH and no --yes"
         )
-    if not bind("task").data:
+    if not ((own := bind("task")).data or own.env):
         raise EdgeError("--data: is required; name your own file, database or folder")
     device = _prepare_device(replace(device, number=invitation.number), needs)
     folder = symphony_folder() / "runs" / f"{_check_name(invitation.name)}-member-{invitation.number}"

@@ -17,13 +17,13 @@ from symphony_fl.cli.runs import _check_place, _run_one
 
 def train(
     words: Annotated[
-        list[str],
+        list[str] | None,
         typer.Argument(
             metavar="DATA... [key=value]...",
             help="A dataset, a database (SQLite file, PostgreSQL URL or folder of tables) or a folder of documents, "
             "or one per agent; then changes such as rounds=10.",
         ),
-    ],
+    ] = None,
     model: Annotated[
         str,
         typer.Option(
@@ -134,8 +134,20 @@ def train(
     device: DeviceDirectory = None,
     direct: Direct = "",
     announce: Announce = "",
+    env: Annotated[
+        str,
+        typer.Option(
+            metavar="FILE:CLASS",
+            help="Environment whose methods are tools, as in TRL. It may generate the tasks.",
+        ),
+    ] = "",
+    tools: Annotated[
+        list[str] | None,
+        typer.Option(metavar="FILE", help="Python file whose functions are tools. Repeatable."),
+    ] = None,
 ) -> int:
     """Train a model on your data with gossiping agents."""
+    words = words or []
     if dry_run and json_file:
         raise typer.BadParameter("a dry run has no result", param_hint="--json")
     if peers and (agents or network is not None or in_process):
@@ -180,6 +192,8 @@ def train(
         "unlabelled": unlabelled,
         "questions": questions,
         "writer": writer,
+        "env": env,
+        "tools": tools,
     }
     report = partial(print, flush=True)
     # `symphony start` runs such a recipe on devices, without a network.

@@ -63,6 +63,11 @@ class Allowed:
         for rows in recipe.tasks.rows:
             self._check_data(rows)
             self._check_rewards(rows)
+            if (rows.env or rows.tools) and rows.name not in {*self.bindings.env, *self.bindings.tools}:
+                raise RecipeError(
+                    "tasks.rows.env: a device runs only the environment and tools that its owner names "
+                    f"(symphony up --env {rows.name}=FILE.py:CLASS, or --tools {rows.name}=FILE.py)"
+                )
             for key in ("unlabelled", "questions", "writer"):
                 is_local = (key, getattr(rows, key)) == ("writer", "self")  # the agent's own adapter
                 if getattr(rows, key) and not is_local and rows.name not in getattr(self.bindings, key):
@@ -102,7 +107,7 @@ class Allowed:
                 "tasks.rows.reveal: a recipe cannot reveal a device's secret columns; remove it"
             )
         training = [path for path in (rows.source, *rows.files) if path]
-        if not training and rows.name not in self.bindings.data:
+        if not (training or rows.generated_tasks) and rows.name not in self.bindings.data:
             raise RecipeError(
                 f"tasks.rows: this device has no data for {rows.name!r} (symphony up --data {rows.name}=PATH)"
             )
@@ -121,7 +126,7 @@ class Allowed:
         """Raise RecipeError if `rows` needs reward functions and the owner has bound none, or not one per weight."""
         functions = self.bindings.rewards.get(rows.name, ())
         option = f"symphony up --reward {rows.name}=FILE.py:FUNCTION"
-        if not functions and (rows.rewards or rows.metric == "reward"):
+        if not functions and (rows.rewards or (rows.metric == "reward" and not rows.env)):
             raise RecipeError(
                 f"tasks.rows.rewards: a device loads only reward code that its owner names ({option})"
             )

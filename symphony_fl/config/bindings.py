@@ -19,11 +19,13 @@ class Bindings:
     unlabelled: Mapping[str, str] = field(default_factory=dict)
     questions: Mapping[str, str] = field(default_factory=dict)
     writer: Mapping[str, str] = field(default_factory=dict)
+    env: Mapping[str, str] = field(default_factory=dict)
+    tools: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
     @property
     def names(self) -> set[str]:
         """Skills that have a binding."""
-        return {*self.data, *self.test, *self.rewards, *self.unlabelled, *self.questions, *self.writer}
+        return {name for bound in vars(self).values() for name in bound}
 
     def apply(self, rows: RowsOptions) -> RowsOptions:
         """Return `rows` with the data files, writer and reward functions that are bound to its skill name, if any.
@@ -33,11 +35,15 @@ class Bindings:
         update: dict[str, Any] = {}
         if rows.name in self.data:
             update = RowsOptions(source=self.data[rows.name]).model_dump(
-                include={"source", "files", "partition", "partition_by", "concentration"}
+                include={"source", "files", "partition", "partition_by", "concentration", "generated_tasks"}
             )
         for key in ("test", "unlabelled", "questions", "writer"):
             if rows.name in (bound := getattr(self, key)):
                 update[key] = bound[rows.name]
+        if (
+            rows.name in self.env or rows.name in self.tools
+        ):  # the recipe's own code never runs beside the owner's
+            update |= {"env": self.env.get(rows.name, ""), "tools": list(self.tools.get(rows.name, ()))}
         if rows.name in self.rewards:
             update["rewards"] = list(self.rewards[rows.name])
         return rows.model_copy(update=update) if update else rows

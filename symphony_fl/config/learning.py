@@ -157,6 +157,11 @@ class TaskOptions(Options):
         "enable the model's thinking mode (prompt=chat); thinking tokens count towards "
         "learner.max_new_tokens",
     )
+    tool_format: Literal["text", "native"] = option(
+        "text",
+        "form of the tools and calls in rows (prompt=chat); native, which `symphony train` sets if the chat "
+        "template has a form, uses that; text is Hermes's JSON",
+    )
     split: Literal["disjoint", "all"] = option(
         "disjoint",
         "disjoint: each agent trains on its own share of the skills only; all: every agent trains on all",

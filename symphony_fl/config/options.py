@@ -130,7 +130,7 @@ class Recipe(Options):
         The metrics python and reward have no such answers, and under sql many queries are right.
         """
         usable = [rows for rows in self.tasks.rows if rows.metric not in ("python", "reward", "sql")]
-        return len(usable) == len(self.tasks.skills)
+        return sum(not (rows.env or rows.tools) for rows in usable) == len(self.tasks.skills)
 
     @property
     def gossips(self) -> bool:

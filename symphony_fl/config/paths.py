@@ -106,6 +106,13 @@ def resolve_reward_path(entry: str, folder: Path) -> str:
     return f"{os.path.abspath(folder / source)}:{name}"
 
 
+def resolve_tools_path(entry: str, folder: Path) -> str:
+    """Resolve the path in `file.py`, `module`, or either with `:NAME`, against `folder`."""
+    return (
+        resolve_reward_path(entry, folder) if ":" in entry else resolve_reward_path(f"{entry}:_", folder)[:-2]
+    )
+
+
 def resolve_writer(name: str, folder: Path) -> str:
     """Return a `tasks.rows.writer` as an absolute path if it names a model directory in `folder`, else unchanged."""
     is_folder = is_model_writer(name) and os.path.isdir(folder / name)
@@ -128,6 +135,9 @@ def resolve_row_paths(values: Mapping[str, Any], folder: Path) -> None:
                 rows[key] = resolve_data_path(rows[key], folder)
         if isinstance(rows.get("writer"), str):
             rows["writer"] = resolve_writer(rows["writer"], folder)
-        for key, resolve in (("files", resolve_data_path), ("rewards", resolve_reward_path)):
+        if isinstance(rows.get("env"), str):
+            rows["env"] = resolve_reward_path(rows["env"], folder)
+        lists = {"files": resolve_data_path, "rewards": resolve_reward_path, "tools": resolve_tools_path}
+        for key, resolve in lists.items():
             if isinstance(rows.get(key), list):
                 rows[key] = [resolve(item, folder) if isinstance(item, str) else item for item in rows[key]]

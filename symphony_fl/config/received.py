@@ -32,7 +32,10 @@ MAX_PROMPT = 20_000  # characters of a system prompt or template
 FREE_TEXTS = {
     "tasks.system": MAX_PROMPT,
     "tasks.rows.template": MAX_PROMPT,
-    **{f"tasks.rows.{name}": MAX_STRING for name in ("stop", "labels", "prompt", "answer", "partition_by")},
+    **{
+        f"tasks.rows.{name}": MAX_STRING
+        for name in ("stop", "labels", "kinds", "prompt", "answer", "partition_by")
+    },
 }
 _CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff]")
 

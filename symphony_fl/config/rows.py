@@ -16,7 +16,10 @@ class RowsOptions(Options):
     """A skill defined by your own rows. List its name in `tasks.skills`."""
 
     name: str = option("", "name of the skill")
-    kind: str = option("", "a plug-in's kind of source; empty: rows, `documents`, or a database (metric=sql)")
+    kind: str = option(
+        "",
+        "`environments`, or a plug-in's kind of source; empty: rows, `documents`, or a database (metric=sql)",
+    )
     description: str = option(
         "",
         "what the skill does, such as 'answer questions about bank cards'; public, and used to route requests",
@@ -135,6 +138,30 @@ class RowsOptions(Options):
         "tables and columns of a database that are never read, as TABLE or TABLE.COLUMN, with * for any text",
     )
     reveal: list[str] = option([], "columns of a database that only look secret, in the form of `exclude`")
+    env: str = option(
+        "",
+        "environment as file.py:NAME or module:NAME: a class by TRL's contract, a factory, or a dict of them",
+    )
+    tools: list[str] = option(
+        [], "files or modules whose public functions are tools, or file.py:NAME for some"
+    )
+    kinds: list[str] = option(
+        [],
+        "an environment's kinds of task, from the columns environment, kind and level, joined by /; public",
+    )
+    generated_tasks: int = option(
+        0, "tasks that an environment without rows generates", low=0, high=1_000_000
+    )
+    max_turns: int = option(6, "turns of the model in an episode, including its reply", low=1, high=1000)
+    turn_tokens: int = option(96, "longest turn, in tokens", low=1, high=32768)
+    observation_tokens: int = option(200, "tokens to which a tool's result is cut", low=1, high=32768)
+    tool_seconds: float = option(
+        30.0, "time limit of a tool's call, which ends its episode", above=0, high=86400
+    )
+    warm_start: int = option(0, "supervised steps on made-up episodes that teach the format of calls", low=0)
+    warm_start_tools: Literal["own", "invented"] = option(
+        "own", "tools of the warm start; with own, all agents need the same tools"
+    )
 
     @property
     def is_database(self) -> bool:

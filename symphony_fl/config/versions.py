@@ -76,7 +76,14 @@ ADDED: dict[type[Options], dict[str, Any]] = {
     CellsOptions: {"agreement": 0.5},
     LimitOptions: {"threads": 0, "memory": "auto", "minutes": 0.0, "divergence": "continue"},
     TrackingOptions: {"completions": 0},
-    TaskOptions: {"tests": [], "validation": 0, "validate_every": 1, "patience": 0, "order": "random"},
+    TaskOptions: {
+        "tests": [],
+        "validation": 0,
+        "validate_every": 1,
+        "patience": 0,
+        "order": "random",
+        "tool_format": "text",
+    },
     RowsOptions: {
         "files": [],
         "config": "",
@@ -107,6 +114,16 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "reveal": [],
         "grammar": "templates",
         "candidates": 0,
+        "env": "",
+        "tools": [],
+        "kinds": [],
+        "generated_tasks": 0,
+        "max_turns": 6,
+        "turn_tokens": 96,
+        "observation_tokens": 200,
+        "tool_seconds": 30.0,
+        "warm_start": 0,
+        "warm_start_tools": "own",
     },
 }
 

@@ -1,7 +1,8 @@
 """Tool definitions and tool calls as message text.
 
 The format is that of Hermes and Qwen: signatures in the system message, and one JSON object per call between
-``<tool_call>`` tags. As plain text it works with every chat template, and Qwen's own renders the same prompt.
+``<tool_call>`` tags. As plain text it works with every chat template. `tasks.tool_format=native` converts it for a
+model that has a format of its own (`learning/prompts/tool_formats.py`).
 """
 
 from __future__ import annotations
@@ -29,6 +30,21 @@ def format_tools(tools: Any) -> str:
         raise RowError("the tools must be a list of JSON objects")
     signatures = "\n".join(to_text(_drop_nulls(tool)) for tool in tools)
     return _INSTRUCTIONS.format(signatures=signatures) if tools else ""
+
+
+def split_tools(system: str) -> tuple[str, list[dict[str, Any]]]:
+    """Return a system text without the part from `format_tools`, and the signatures of that part's tools."""
+    start, end = _INSTRUCTIONS.format(signatures="\0").split("\0")
+    before, _, rest = system.partition(start)
+    lines, has_end, after = rest.partition(end)
+    tools: list[Any] = [parse_nested(line) for line in lines.split("\n")]
+    tools = [tool.get("function", tool) if isinstance(tool, dict) else None for tool in tools]
+    if not has_end or not all(isinstance(tool, dict) for tool in tools):
+        return system, []
+    defaults = {"description": "", "parameters": {"type": "object", "properties": {}}}
+    return (before + after).strip(), [
+        tool | {key: tool.get(key, one) for key, one in defaults.items()} for tool in tools
+    ]
 
 
 def read_calls(value: Any) -> list[dict[str, Any]]:

@@ -19,6 +19,7 @@ from symphony_fl.config.paths import (
     parse_reward_model,
     resolve_data_path,
     resolve_reward_path,
+    resolve_tools_path,
     resolve_writer,
 )
 from symphony_fl.storage.folders import read_file, write_atomically
@@ -34,8 +35,10 @@ def parse_bindings(
     unlabelled: Sequence[str] = (),
     questions: Sequence[str] = (),
     writer: Sequence[str] = (),
+    env: Sequence[str] = (),
+    tools: Sequence[str] = (),
 ) -> Bindings:
-    """Parse the `NAME=VALUE` options of `symphony up` that give a skill local data, rewards or a writer model.
+    """Parse the `NAME=VALUE` options of `symphony up` that give a skill local data, code or a writer model.
 
     Each argument holds the values of one option. Paths are resolved against the working directory.
 
@@ -50,12 +53,12 @@ def parse_bindings(
         if (model := parse_reward_model(resolved)) is not None and model[0]:
             if os.path.isabs(model[0]) and not os.path.isdir(model[0]):
                 raise EdgeError(f"--reward {name}={entry}: no such folder")
-        elif (code := parse_reward_code(resolved)) is None:
+        elif (function := parse_reward_code(resolved)) is None:
             raise EdgeError(
                 f"--reward {name}={entry}: must be NAME=FILE.py:FUNCTION, NAME=MODULE:FUNCTION or "
                 "NAME=model:MODEL[:LABEL]"
             )
-        elif not _has_code(code[0]):
+        elif not _has_code(function[0]):
             raise EdgeError(f"--reward {name}={entry}: no such file or module")
         functions.setdefault(name, []).append(resolved)
     writers = {
@@ -63,8 +66,14 @@ def parse_bindings(
     }
     if len(writers) < len(writer):
         raise EdgeError("--writer: given twice for one name")
+    environments = _parse_code("--env", env, "FILE.py:CLASS")
+    if any(len(entries) > 1 for entries in environments.values()):
+        raise EdgeError("--env: given twice for one name; put several environments in one dict")
+    code = {name: entry for name, (entry,) in environments.items()}, _parse_code("--tools", tools, "FILE.py")
     files = _parse_paths("--unlabelled", unlabelled), _parse_paths("--questions", questions)
-    return Bindings(_parse_paths("--data", data), _parse_paths("--test", test), functions, *files, writers)
+    return Bindings(
+        _parse_paths("--data", data), _parse_paths("--test", test), functions, *files, writers, *code
+    )
 
 
 def lacks_name(entry: str) -> bool:
@@ -100,6 +109,18 @@ def read_bindings(device: Path) -> Bindings:
         return TypeAdapter(Bindings).validate_python(json.loads(read_file(path)))
     except (OSError, ValueError):
         raise EdgeError(f"{path}: cannot be read; run `symphony up` again to rewrite it") from None
+
+
+def _parse_code(option: str, entries: Sequence[str], form: str) -> dict[str, list[str]]:
+    """Parse `NAME=SOURCE[:MEMBER]` values into entries with absolute paths. Raises EdgeError for missing code."""
+    code: dict[str, list[str]] = {}
+    for name, entry in _split_entries(option, entries, form):
+        resolved = resolve_tools_path(entry, Path.cwd())
+        parsed = parse_reward_code(resolved if ":" in resolved or ":" in form else f"{resolved}:_")
+        if parsed is None or not _has_code(parsed[0]):
+            raise EdgeError(f"{option} {name}={entry}: must be {form}, with a file or module that exists")
+        code.setdefault(name, []).append(resolved)
+    return code
 
 
 def _has_code(source: str) -> bool:

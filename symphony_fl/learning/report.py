@@ -186,7 +186,7 @@ class Meter:
         """
         repeated = [task for task in tasks for _ in range(rewards_NG.shape[1])]
         for task, text, reward in zip(repeated, texts, rewards_NG.flatten().tolist(), strict=True):
-            self.attempts.append(Attempt(task, text, reward, policy.hex()))
+            self.attempts.append(Attempt(task, str(text), reward, policy.hex()))
 
     def report(
         self,

@@ -2,6 +2,7 @@
 
     classifier   the label that the run's metric reads in the completion; without one, the answer is replaced
     reward run   the result that the metric compares with the answer column, such as 5 for "1 + 4 = 5"
+    environment  the final reply of the episode, whose transcript is the completion
     other runs   the completion itself
 
 A reward run has `labels` if its answers recur. They give a result its spelling but never replace it: the model was not
@@ -39,8 +40,8 @@ class Prediction:
     ----------
     answer : a classifier's label, a reward run's final result, or else the completion; empty if there is a `problem`.
     confidence : the model's probability of a label, or else the geometric mean probability of the tokens.
-    problem : the reason why the input has no answer, such as an empty cell; otherwise empty.
-    completion : the text that the model wrote.
+    problem : the reason why the input has no answer, such as an empty cell or an episode's limit; otherwise empty.
+    completion : the text that the model wrote; with tools, the transcript of the episode.
     replaced : whether the completion gave no label, so that `answer` is the most probable one.
     sql : for a database, the query as it was run: in the server's dialect, and with any conversion of columns.
     columns, rows : its result. `rows` is None if no query ran.
@@ -76,13 +77,17 @@ class AnswerReader:
         self._labels = rows.labels if rows and rows.metric != "set" else ()
         has_rewards = rows is not None and rows.rewards is not None
         self.is_classifier = bool(self._labels) and not has_rewards
-        self.is_verbatim = not (self._labels or has_rewards)
+        self._actor = skill if isinstance(skill, PromptAnswer) and skill.runs_tools else None
+        self.is_verbatim = not (self._labels or has_rewards or self._actor)
 
     def read(self, policy: Policy, prompt: Prompt, completion: str, confidence: float) -> Prediction:
         """Return the answer in a completion of `prompt`. `policy` must still hold the adapter that wrote it."""
-        raw = Prediction(completion.strip(), confidence, completion=completion)
+        raw = Prediction(completion.strip(), confidence, completion=str(completion))
         if self.is_verbatim:
             return raw
+        if self._actor is not None:
+            reply, problem = self._actor.extract_reply(completion)
+            return replace(raw, answer=reply, problem=problem)
         if label := self.find_label(completion, prompt.prefill):
             return replace(raw, answer=label)
         if not self.is_classifier:

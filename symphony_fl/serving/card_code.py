@@ -9,6 +9,7 @@ import numpy as np
 from jinja2 import Environment, TemplateError
 
 from symphony_fl.config.options import Recipe
+from symphony_fl.data.tool_calls import split_tools
 from symphony_fl.data.turns import THINK_START
 from symphony_fl.learning.model.model_metadata import is_stored_in_4bit
 from symphony_fl.learning.model.text_model import load_text_model
@@ -58,7 +59,7 @@ model = PeftModel.from_pretrained(model, folder)
 SKILLS = {{ skills }}
 
 
-def answer(text, skill={{ tasks.skills[0] | repr }}):
+def answer(text, skill={{ tasks.skills[0] | repr }}{{ ", tools=" ~ tools if has_tools }}):
     """Return the model's answer to a text{{ " or a list of messages" if chat }}."""
     form = SKILLS[skill]
 {% if chat %}
@@ -78,7 +79,7 @@ def answer(text, skill={{ tasks.skills[0] | repr }}):
         for message in messages:  # only the template may write special tokens
             message["content"] = message["content"].replace(token, f"{token[0]} {token[1:]}")
     prompt = tokenizer.apply_chat_template(
-        messages, tokenize=False, add_generation_prompt=True, enable_thinking={{ tasks.thinking }}
+        {{ inputs }}, tokenize=False, add_generation_prompt=True, enable_thinking={{ tasks.thinking }}
     )
 {% if skips_reasoning %}
     if form.get("skips_reasoning") and prompt.rstrip().endswith("<think>"):  # trained to answer at once
@@ -90,7 +91,9 @@ def answer(text, skill={{ tasks.skills[0] | repr }}):
     inputs = tokenizer(prompt, add_special_tokens={{ not chat }}, split_special_tokens={{ not chat }})
     ids = torch.tensor([inputs["input_ids"]], device=model.device)
     output = model.generate(input_ids=ids, attention_mask=torch.ones_like(ids))
-{% if markers %}
+{% if has_tools %}
+    reply = tokenizer.decode([index for index in output[0, ids.shape[1] :].tolist() if index not in ends])
+{% elif markers %}
     special = {index for index, token in tokenizer.added_tokens_decoder.items() if token.special} - {{ markers }}
     reply = tokenizer.decode([index for index in output[0, ids.shape[1] :].tolist() if index not in special])
 {% for own, common in reasoning_tags.items() %}
@@ -116,6 +119,9 @@ def build_card_code(recipe: Recipe, base: str, revision: str = "", *, merged: bo
     chat = recipe.tasks.prompt == "chat"
     skills = {name: describe_skill(recipe, name) for name in recipe.tasks.skills}
     tokenizer = load_text_model(recipe.model.name, recipe.model.revision).tokenizer
+    tools: list[dict[str, Any]] = []
+    for form in skills.values() if recipe.tasks.tool_format == "native" else ():
+        form["system"], tools = split_tools(form["system"])
     is_4bit = is_stored_in_4bit(recipe.model.name, recipe.model.revision)
     environment = Environment(trim_blocks=True)
     environment.filters["repr"] = repr
@@ -131,6 +137,9 @@ def build_card_code(recipe: Recipe, base: str, revision: str = "", *, merged: bo
         skills=pformat(skills, width=110, sort_dicts=False).replace("\n", "\n" + " " * len("SKILLS = ")),
         has_marks=any("stop_after" in form for form in skills.values()),
         chat=chat,
+        inputs="messages, tools" if recipe.tasks.tool_format == "native" else "messages",
+        has_tools=recipe.tasks.tool_format == "native",
+        tools=repr([{"type": "function", "function": tool} for tool in tools] or None),
         skips_reasoning=any("skips_reasoning" in form for form in skills.values()),
         markers=set(find_special_markers(tokenizer)),
         reasoning_tags=list_reasoning_tags(tokenizer),

@@ -115,7 +115,7 @@ def evaluate_adapter(
         progress(0, len(tasks))
         for done, (index, answer) in enumerate(answers, 1):
             reward = answer.reward if math.isfinite(answer.reward) else None
-            rows[index] = replace(rows[index], completion=answer.text, reward=reward, score=answer.score)
+            rows[index] = replace(rows[index], completion=str(answer.text), reward=reward, score=answer.score)
             if predict:
                 reader = readers.get(tasks[index].skill) or AnswerReader(recipe, None)
                 read = reader.read(policy, prompts[index], answer.text, answer.confidence)
@@ -150,7 +150,7 @@ def _describe_row(recipe: Recipe, task: Task, row: Answered) -> Answered:
     if not isinstance(skill, PromptAnswer):
         return row
     row = replace(
-        row, fields=skill.verify_fields(task, row.completion), input=skill.extract_input(task.prompt)
+        row, fields=skill.break_down(task, row.completion, row.score), input=skill.extract_input(task.prompt)
     )
     if task.example is not None and (location := skill.locate(task.example)):
         row = replace(row, row=task.example.number, location=location)
@@ -266,7 +266,7 @@ def _apply_changes(skill: PromptAnswer, changes: Mapping[str, Any]) -> PromptAns
         raise SkillError("--reward-range: needs --metric reward and two finite numbers, the lower one first")
     if changed.rewards is not None:
         changed.rewards.load()
-    elif changed.metric == "reward":
+    elif changed.metric == "reward" and not changed.has_rewards:
         raise SkillError("--metric reward: needs --reward FILE:FUNCTION")
     return changed
 

@@ -21,7 +21,7 @@ from symphony_fl.data.templates import parse_template
 from symphony_fl.learning.saved_adapter import CONFIG
 from symphony_fl.serving.card_code import build_card_code
 from symphony_fl.serving.device_run import DeviceRun
-from symphony_fl.serving.exported import write_settings
+from symphony_fl.serving.exported import list_load_arguments, write_settings
 from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent
 from symphony_fl.serving.merge import save_merged
 from symphony_fl.serving.modelfile import build_modelfile
@@ -47,6 +47,18 @@ print(prediction.sql, prediction.rows)
 ## Without Symphony-FL
 
 Here the input must be a whole prompt, not a bare question. `model.skill.request("your question").prompt` shows one.
+"""
+_TOOL_USAGE = """## Usage
+
+The model calls tools over several turns. Symphony-FL runs that loop with your code, which the export does not hold:
+
+```py
+import symphony_fl as sf
+
+model = sf.load(".", {arguments})
+prediction = model("your request")
+print(prediction.answer, prediction.completion)  # the reply, and the whole episode
+```
 """
 
 
@@ -133,6 +145,10 @@ def _write_export(
     """
     if folder.exists():
         raise RecipeError(f"--to {folder}: already exists; choose a new directory")
+    if form.ollama and "env" in list_load_arguments(recipe):
+        raise RecipeError(
+            "--ollama: Ollama cannot run this model's tools; use --merge, and serve it with sf.load"
+        )
     modelfile = build_modelfile(recipe, form.skill, form.report) if form.ollama else ""
     staging = folder.with_name(f".{folder.name}.new")
     shutil.rmtree(staging, ignore_errors=True)  # of an export that was killed
@@ -147,8 +163,7 @@ def _write_export(
             shutil.copytree(base, staging / BASE)
             _set_base(staging, str(folder.absolute() / BASE))  # PEFT resolves it from the working directory
         card = _build_card(recipe, title, origin, BASE if Path(base).is_dir() else base, merged=form.merge)
-        if write_settings(recipe, staging):
-            card = card.replace("## Usage\n", _DATABASE_USAGE)
+        write_settings(recipe, staging)
         (staging / "README.md").write_text(card, encoding="utf-8")
         if modelfile:
             write_modelfiles(staging, modelfile)
@@ -171,12 +186,6 @@ def _build_card(recipe: Recipe, title: str, origin: str, base: str, *, merged: b
 
     `merged` describes a full model with the adapter merged into its weights, instead of a PEFT adapter.
     """
-    code = build_card_code(recipe, base, "" if base == BASE else recipe.model.revision, merged=merged)
-    templates = "".join(
-        f"\nThe template of `{rows.name}` is `{rows.template!r}`: fill in the text from its first field to its last.\n"
-        for rows in recipe.tasks.rows
-        if rows.template and len(parse_template(rows.template).fields) > 1
-    )
     header = "" if base == BASE else f"base_model: {base}\n"
     return f"""---
 library_name: {"transformers" if merged else "peft"}
@@ -189,12 +198,29 @@ library_name: {"transformers" if merged else "peft"}
 
 {origin}
 
-## Usage
+{_describe_usage(recipe, base, merged=merged)}"""
 
+
+def _describe_usage(recipe: Recipe, base: str, *, merged: bool) -> str:
+    """Return the sections of a model card that show how to load and ask the model."""
+    if "env" in (arguments := list_load_arguments(recipe)):
+        rows = recipe.tasks.rows[0]
+        code = {"env": Path(rows.env).name, "tools": [Path(entry).name for entry in rows.tools]}
+        return _TOOL_USAGE.format(
+            arguments=", ".join(f"{key}={value!r}" for key, value in code.items() if value)
+        )
+    code_text = build_card_code(recipe, base, "" if base == BASE else recipe.model.revision, merged=merged)
+    templates = "".join(
+        f"\nThe template of `{rows.name}` is `{rows.template!r}`: fill in the text from its first field to its last.\n"
+        for rows in recipe.tasks.rows
+        if rows.template and len(parse_template(rows.template).fields) > 1
+    )
+    heading = _DATABASE_USAGE if "database" in arguments else "## Usage\n"
+    return f"""{heading}
 Set `folder` to this directory, run the code and call `answer("your input")`. It uses the run's prompts.
 {templates}
 ```python
-{code}
+{code_text}
 ```
 """
 

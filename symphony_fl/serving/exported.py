@@ -1,4 +1,4 @@
-"""The settings with which `load` opens an export on a database. They name no path, server or plug-in."""
+"""The settings with which `load` opens an export on a database or with tools. They name no path, server or code."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 from symphony_fl.build.sources import get_source
 from symphony_fl.config.options import Recipe
-from symphony_fl.config.paths import resolve_data_path
+from symphony_fl.config.paths import resolve_row_paths
 from symphony_fl.config.recipe import RecipeError, build_recipe
 from symphony_fl.config.rows import RowsOptions
 from symphony_fl.learning.saved_adapter import CONFIG
@@ -35,12 +35,11 @@ def is_export(folder: Path) -> bool:
     )
 
 
-def write_settings(recipe: Recipe, folder: Path) -> bool:
-    """Write the settings of a run on a database, and return whether it is one."""
+def write_settings(recipe: Recipe, folder: Path) -> None:
+    """Write the settings of a run whose export needs `load`; nothing for any other run."""
     settings = _select_settings(recipe.model_dump())
     if settings["tasks"]["rows"]:
         (folder / SETTINGS).write_text(json.dumps(settings, indent=2), encoding="utf-8")
-    return bool(settings["tasks"]["rows"])
 
 
 def read_export(folder: Path) -> tuple[Recipe, Path | None]:
@@ -56,19 +55,26 @@ def read_export(folder: Path) -> tuple[Recipe, Path | None]:
             settings["model"]["name"] = json.loads((folder / CONFIG).read_bytes())["base_model_name_or_path"]
     except (OSError, ValueError, KeyError, TypeError):
         raise RecipeError(
-            f"{folder}: has no readable {SETTINGS}, which only exports of runs on databases have; "
+            f"{folder}: has no readable {SETTINGS}, which only exports of runs on databases or with tools have; "
             "export the run again, or load the run itself"
         ) from None
     return build_recipe({"name": "export"} | settings, []), adapter
 
 
-def replace_database(recipe: Recipe, database: str) -> Recipe:
-    """Return a recipe whose agents all answer from this database. Raises RecipeError if it has no use for one."""
-    if not any(get_source(rows).exported_options for rows in recipe.tasks.rows):
-        raise RecipeError("database: the model was not trained on a database; remove the argument")
-    update = {"source": resolve_data_path(database, Path.cwd()), "files": []}
+def list_load_arguments(recipe: Recipe) -> list[str]:
+    """Return the arguments of `load` that apply to a recipe."""
+    return [name for rows in recipe.tasks.rows for name in get_source(rows).load_arguments]
+
+
+def replace_inputs(recipe: Recipe, arguments: dict[str, Any]) -> Recipe:
+    """Return a recipe whose agents all use this `database`, or this `env` and `tools`. Raises RecipeError."""
+    for name in arguments.keys() - list_load_arguments(recipe):
+        subject = "on a database" if name == "database" else "with tools"
+        raise RecipeError(f"{name}: the model was not trained {subject}; remove the argument")
+    update = {"source": arguments["database"], "files": []} if "database" in arguments else dict(arguments)
+    resolve_row_paths({"tasks": {"rows": [update]}}, Path.cwd())
     rows = [
-        one.model_copy(update=update) if get_source(one).exported_options else one
+        one.model_copy(update=update) if arguments.keys() & get_source(one).load_arguments else one
         for one in recipe.tasks.rows
     ]
     return recipe.model_copy(update={"tasks": recipe.tasks.model_copy(update={"rows": rows})})

@@ -56,6 +56,10 @@ def build_modelfile(recipe: Recipe, skill_name: str, report: Callable[[str], Non
             "warning: this model leaves out joins, which Ollama cannot add; serve it with sf.load, or train with "
             "tasks.rows.grammar=templates"
         )
+    if recipe.tasks.tool_format == "native":
+        report(
+            "warning: the Modelfile cannot show tools in this model's own format; train with tasks.tool_format=text"
+        )
     if len(list_input_columns(skill)) > 1 or getattr(skill, "reads_source", False):
         report("note: the run's prompts have several parts; the model card shows the text to send")
     settings = {"temperature": 0, "repeat_penalty": 1, "num_predict": recipe.learner.max_new_tokens}

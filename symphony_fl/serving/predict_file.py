@@ -29,6 +29,7 @@ from symphony_fl.serving.predict_journal import Journal, name_journal, open_jour
 from symphony_fl.serving.predictor import SAMPLE_ROWS, Prediction, Predictor
 
 CHUNK_ROWS = 128
+EPISODE = "episode"
 ANSWER, CONFIDENCE, UNREADABLE = "prediction", "confidence", "unreadable"
 QUERY_COLUMNS = ("columns", "rows", "error")
 LISTED = 5  # reasons in a report, and rows per reason
@@ -141,6 +142,8 @@ def predict_file(
         _find_free_name(name, survey.names) for name in (UNREADABLE, ANSWER, CONFIDENCE)
     )
     results = [_find_free_name(name, survey.names) for name in QUERY_COLUMNS if runs_queries(predictor.skill)]
+    if runs_tools := getattr(predictor.skill, "runs_tools", False):
+        results = [_find_free_name(EPISODE, survey.names)]
     *added, last = map(repr, (answer, confidence, *results))
     for line in (*notes, f"{renderer.describe()}; adding {', '.join(added)} and {last}"):
         report(line)
@@ -175,7 +178,7 @@ def predict_file(
                     yield cells | {
                         answer: prediction.answer,
                         confidence: float(f"{prediction.confidence:.4g}"),
-                        **dict(zip(results, result, strict=False)),
+                        **dict(zip(results, [prediction.completion] if runs_tools else result, strict=False)),
                     }
             progress(journal.rows, survey.rows)
 

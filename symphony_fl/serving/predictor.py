@@ -32,7 +32,7 @@ from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skipped import LogitsNotFinite
 from symphony_fl.requests.aggregation import describe_replaced
 from symphony_fl.serving.answer_reader import AnswerReader, Prediction
-from symphony_fl.serving.exported import is_export, read_export, replace_database
+from symphony_fl.serving.exported import is_export, list_load_arguments, read_export, replace_inputs
 from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent, load_policy
 from symphony_fl.serving.input_rows import RowRenderer
 from symphony_fl.serving.replies import TextSkill, render_input, select_skill
@@ -246,18 +246,25 @@ class HasFolder(Protocol):
 
 
 def load(
-    run: str | Path | HasFolder | None = None, *, agent: int = 0, skill: str = "", database: str | Path = ""
+    run: str | Path | HasFolder | None = None,
+    *,
+    agent: int = 0,
+    skill: str = "",
+    database: str | Path = "",
+    env: str = "",
+    tools: str | Path | Sequence[str | Path] = (),
 ) -> Predictor:
     """Load a trained agent for predictions.
 
     Parameters
     ----------
-    run : a run's directory, name or `Result`, or the export of a run on a database; by default the run that
-        finished last.
+    run : a run's directory, name or `Result`, or the export of a run on a database or with tools; by default
+        the run that finished last.
     agent : the agent whose adapter is used.
     skill : the skill whose prompts apply, if the run has several.
     database : an SQLite file, a folder of tables or a PostgreSQL URL to answer from; by default the agent's own.
         An export needs one.
+    env, tools : the environment as "file.py:Class", and files of tools; by default the run's. An export needs them.
 
     Raises
     ------
@@ -268,21 +275,19 @@ def load(
     """
     if not isinstance(run, str | Path | None):
         run = run.folder
+    files = list(map(str, [tools] if isinstance(tools, str | Path) else tools))
+    inputs = {key: one for key, one in {"database": str(database), "env": env, "tools": files}.items() if one}
     if run is not None and is_export(folder := named_run(run)):
-        if agent or not database:
-            raise RecipeError(
-                f"{folder}: an export holds one agent and no data; pass database=PATH_OR_URL, and no agent"
-            )
         recipe, adapter = read_export(folder)
-        return Predictor(replace_database(recipe, str(database)), adapter, skill=skill)
+        if agent or not inputs:
+            needed = "database=PATH_OR_URL" if "database" in list_load_arguments(recipe) else "env= or tools="
+            raise RecipeError(f"{folder}: an export holds one agent and no data; pass {needed}, and no agent")
+        return Predictor(replace_inputs(recipe, inputs), adapter, skill=skill)
     finished = FinishedRun(latest_run(symphony_folder() / "runs") if run is None else named_run(run))
     if not 0 <= agent < len(finished.agents):
         raise RecipeError(f"agent = {agent}: must be 0 to {len(finished.agents) - 1}")
-    if database:
-        recipe, adapter = (
-            replace_database(finished.recipe, str(database)),
-            finished.agents[agent].home / ADAPTER,
-        )
+    if inputs:
+        recipe, adapter = replace_inputs(finished.recipe, inputs), finished.agents[agent].home / ADAPTER
         return Predictor(recipe, adapter, skill=skill, resources=finished.resources)
     return Predictor.from_run(finished, finished.agents[agent], skill)
 

@@ -47,7 +47,7 @@ class Responder:
     skills : the skills that it answers.
     curve : the calibration of its confidence.
     quotes_documents : whether its owner allows answers from its documents and databases.
-    queries_databases : whether it answers from its databases anyway, because the owner is asking.
+    queries_databases : whether it answers from its databases anyway and runs its tools, because the owner is asking.
     """
 
     policy: Policy
@@ -116,6 +116,10 @@ class Responder:
         """
         if (skill := self._get_own_skill(asked)) is None:
             return *prepare_task(asked, self.skills, self.experts), ""
+        if skill.runs_tools:
+            if not self.queries_databases:
+                raise SkillError("only the owner's own requests may drive an environment's tools")
+            return skill.request(asked.words()), (), ""
         if skill.reads_source:
             if not (self.quotes_documents or self.queries_databases):
                 raise SkillError(

@@ -6,5 +6,6 @@ destination.py  selects the store and experiment
 delivery.py     a thread that empties the spool; replay.py: later delivery, also for killed runs
 stores.py       the stores: mlflow_store.py, or files: tensorboard_store.py, wandb_store.py
 mlflow_model.py the files of a logged model; wheel.py: the copy of this package among them
+mlflow_traces.py  episodes as traces
 runs.py         runs read back from MLflow; mlflow_runs.py: the queries behind it
 """

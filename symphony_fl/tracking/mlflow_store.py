@@ -28,13 +28,14 @@ from mlflow.exceptions import MlflowException
 from symphony_fl.environment import bypass_proxy_for_loopback, hide_password
 from symphony_fl.storage.folders import SQLITE, locked, made, safe_name, sqlite_file
 from symphony_fl.tracking.mlflow_model import write_model_files
+from symphony_fl.tracking.mlflow_traces import log_trace
 from symphony_fl.tracking.spool import EXPERIMENT, PARENT, Entry, StoreAway
 
 LOG = logging.getLogger("symphony_fl.tracking.mlflow_store")
 MAKE_SECONDS = 300.0  # timeout while another process creates the store, which takes 3 CPU-seconds
 KEY = "symphony_key"  # tag that identifies an already created run
-# The experiment tag that selects MLflow's default view. Without it, MLflow opens on LLM traces, which we do
-# not log.
+# The experiment tag that selects MLflow's default view. Without it, MLflow opens on LLM traces, which few
+# runs have.
 KIND, TRAINING = "mlflow.experimentKind", "custom_model_development"
 TIMEOUT, RETRIES = "MLFLOW_HTTP_REQUEST_TIMEOUT", "MLFLOW_HTTP_REQUEST_MAX_RETRIES"
 PARAMS, METRICS = 100, 1000  # MLflow's limits per request
@@ -101,7 +102,7 @@ class MLflowStore:
         """Do nothing; MLflow has no connection to close."""
 
     def _apply_entry(self, entry: Entry, folder: Path) -> None:
-        """Perform a record's action: create, resume, tag or finish runs, or upload a model or an artifact."""
+        """Perform a record's action: create, resume, tag or finish runs, or upload a model, a trace or an artifact."""
         client = self._client
         assert client is not None
         if entry["do"] == "create":
@@ -116,6 +117,8 @@ class MLflowStore:
             client.log_batch(run, tags=[RunTag(key, value) for key, value in entry["tags"].items()])
         elif entry["do"] == "finish":
             client.set_terminated(run, entry["status"], end_time=entry["at"])
+        elif entry["do"] == "trace":
+            log_trace(client, self._state["experiment"], run, entry)
         elif entry["do"] == "model":
             self._log_adapter(client, run, entry, folder)
         else:

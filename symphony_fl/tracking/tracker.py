@@ -16,6 +16,8 @@ Metric names (the paper, section 6.4, in the field's words):
     completions/<statistic>, validation/<statistic> of greedy completions of rows: length, truncated, distinct,
                                                     constant, repetitive, copied (`learning/degeneration.py`)
     sampled/{length,truncated}                      of the round's training completions of rows
+    sampled/{turns,calls,ended_<limit>}             means over its episodes with tools; sampled/{failed_calls,
+                                                    cut_results}: shares of the calls
     smoothness                                      cosine of the round's local update with the one before
                                                     (tracking.trace)
     accuracy/min                                    parent run: the lowest agent's mean (child runs: the skill "min")
@@ -101,7 +103,7 @@ import json
 import logging
 import secrets
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cached_property
 from pathlib import Path
@@ -111,6 +113,7 @@ from symphony_fl.aliases import warn_deprecated
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.environment import hide_password
+from symphony_fl.storage.completions import Completion
 from symphony_fl.storage.event_files import event_files
 from symphony_fl.storage.folders import ORIGIN, count_recorded_agents, locked, quote_path, safe_name
 from symphony_fl.tracking.datasets import hash_task, list_datasets
@@ -214,6 +217,12 @@ class Tracker:
         self.artifact(path)
         tables = json.dumps([{"path": path.name, "type": "table"}])
         self._spool.append({"do": "tags", "run": PARENT, "tags": {"mlflow.loggedArtifacts": tables}})
+
+    def traces(self, episodes: Sequence[Completion]) -> None:
+        """Log the transcripts of episodes as traces of the parent run."""
+        for episode in episodes:
+            identity = {"key": secrets.token_hex(16), "at": _now()}
+            self._spool.append({"do": "trace", "run": PARENT, **identity, **episode._asdict()})
 
     def adapter(
         self,

@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Any
 from symphony_fl.api import Overrides, Progress, Result, _silent, _texts, run
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.launch.flower import new_run_folder
-from symphony_fl.learning.skills.reward_functions import save_reward
+from symphony_fl.learning.skills.reward_functions import save_definition, save_reward
+from symphony_fl.learning.skills.reward_source import SourceError
 from symphony_fl.storage.folders import closed_folder, symphony_folder, write_atomically
 from symphony_fl.training.plan import TrainRequest, check_new_folder, plan_training, save_recipe
 
@@ -23,7 +24,7 @@ Reward = str | Callable[..., Any]
 
 
 def train(
-    data: str | Path | Dataset | Sequence[str | Path | Dataset],
+    data: str | Path | Dataset | Sequence[str | Path | Dataset] = (),
     model: str | Path = "",
     overrides: Overrides = (),
     *,
@@ -38,6 +39,8 @@ def train(
     unlabelled: str | Path | Dataset | None = None,
     questions: str | Path | Dataset | None = None,
     writer: str | Path = "",
+    env: str | Callable[[], Any] = "",
+    tools: Reward | Sequence[Reward] = (),
     reward: Reward | Sequence[Reward] = (),
     reward_weights: Sequence[float] = (),
     start: str | Path | Result = "",
@@ -66,6 +69,8 @@ def train(
     documents : read `data` as unlabelled text even if it holds a table; `prompt` names the text column.
     unlabelled : rows without answers, which the model's confident votes label.
     questions, writer : for a database, questions with their SQL or results, and the model that writes further ones.
+    env, tools : an environment class by TRL's contract or "file.py:Class", and functions or "file.py" as tools. An
+        environment may generate the tasks instead of `data`.
     reward, reward_weights : TRL or verl reward functions, as callables, "file.py:name", "module:name" or
         "model:NAME[:LABEL]", and their weights.
     start : a run or a PEFT folder to continue from, with its labels and template where they fit the data.
@@ -97,6 +102,10 @@ def train(
         "unlabelled": "" if unlabelled is None else _save_data(unlabelled),
         "questions": "" if questions is None else _save_data(questions),
         "writer": str(writer),
+        "env": env if isinstance(env, str) else _save_code(env),
+        "tools": list(
+            map(_save_code, [tools] if isinstance(tools, str | Path) or callable(tools) else tools)
+        ),
         "rewards": [
             one if isinstance(one, str) else save_reward(one, _make_inputs_folder()) for one in rewards
         ],
@@ -125,6 +134,19 @@ def train(
 def _make_inputs_folder() -> Path:
     """Create and return the private `inputs` folder, which holds in-memory datasets and rewards for the agents."""
     return closed_folder(closed_folder(symphony_folder()) / "inputs")
+
+
+def _save_code(code: Any) -> str:
+    """Return the entry from which other processes load an environment or a tool. Raises RecipeError."""
+    if isinstance(code, str | os.PathLike):
+        return str(code)
+    try:
+        return save_definition(code, _make_inputs_folder())
+    except SourceError as error:
+        name = getattr(code, "__name__", type(code).__name__)
+        raise RecipeError(
+            f"{name!r} cannot be passed to the agents' processes: {error}. Define it in a file and pass 'file.py:NAME'"
+        ) from None
 
 
 def _save_data(data: Any) -> str:

@@ -68,7 +68,7 @@ def choose_defaults(source: Source, plan: PlanContext, base: Values) -> Values:
         own.pop("selfplay", None)
     values = merged(Recipe, merged(Recipe, base, general), own)
     values["learner"] |= _scale_learner(plan, values["learner"], is_supervised)
-    adapts = can_adapt(recipe) and (is_supervised or tasks.get("order") != "shuffled")
+    adapts = can_adapt(recipe) and (is_supervised or values["tasks"].get("order") != "shuffled")
     usable = {
         "topology": values["exchange"]["rule"]["name"] != "tree",
         **dict.fromkeys(recipe.strategy.unread, False),
@@ -81,7 +81,8 @@ def choose_defaults(source: Source, plan: PlanContext, base: Values) -> Values:
 def has_targets(tasks: Values) -> bool:
     """Return whether the answers of this `tasks` section can serve as supervised targets."""
     rows = RowsOptions.model_construct(**tasks["rows"][0])
-    return rows.metric not in ("python", "reward") and (get_source(rows).is_generated or not rows.rewards)
+    is_completion = rows.metric not in ("python", "reward") and not (rows.env or rows.tools)
+    return is_completion and (get_source(rows).is_generated or not rows.rewards)
 
 
 def can_adapt(recipe: Recipe) -> bool:
@@ -156,7 +157,7 @@ def _scale_learner(plan: PlanContext, learner: Values, is_supervised: bool) -> V
         values["learning_rate"] *= UNMATCHED_FACTOR
     if uses_own_loop(recipe):
         values["warmup"] = max(scale.warmup, learner.get("warmup", 0))
-    return values if is_supervised else values | {"samples": scale.samples}
+    return values if is_supervised else values | {"samples": max(scale.samples, learner["samples"])}
 
 
 def _choose_validation(recipe: Recipe, keys: set[str]) -> dict[str, int]:

@@ -10,7 +10,10 @@ from symphony_fl.build.components import build_row_skill, list_validation_tasks
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.paths import parse_reward_model
+from symphony_fl.config.recipe import LocalRecipeError
 from symphony_fl.launch.progress import counted
+from symphony_fl.learning.environments.episode import start_episodes
+from symphony_fl.learning.skills import SkillError
 
 if TYPE_CHECKING:
     from symphony_fl.learning.model.text_model import TextModel
@@ -21,10 +24,11 @@ def describe_plan(recipe: Recipe, model: TextModel, length: str, remarks: Sequen
     from symphony_fl.learning.prompts.targets import format_target  # loads torch
 
     rows, learner = recipe.tasks.rows[0], recipe.learner
-    example = build_row_skill(recipe, rows).get_task(0)
+    skill = build_row_skill(recipe, rows)
+    example = skill.get_task(0)
     settings = {
         "metric": rows.metric + (f", {len(rows.labels)} labels" if rows.labels else ""),
-        "reward": ", ".join(rows.rewards) or "the metric",
+        "reward": ", ".join(rows.rewards) or ("get_reward()" if skill.has_rewards else "the metric"),
         "format": "chat template" if recipe.tasks.prompt == "chat" else "plain text",
         "limit": f"{learner.max_new_tokens} new tokens",
         "partition": "one file per agent" if rows.files else rows.partition,
@@ -53,7 +57,13 @@ def describe_plan(recipe: Recipe, model: TextModel, length: str, remarks: Sequen
             "add a --reward that checks their relevance"
         )
     prompt = task_form(recipe).prompt(model, example)
-    lines += ["example prompt:", _quote(prompt.text)]
+    try:
+        lines += [
+            "example prompt:",
+            _quote(start_episodes([prompt])[0].prompt if prompt.scenario else prompt.text),
+        ]
+    except SkillError as error:
+        raise LocalRecipeError(str(error)) from None
     is_target = bool(getattr(learner, "supervised", 0))
     answer = (
         format_target(model.tokenizer, prompt, example.answer).lstrip(" ") if is_target else example.answer

@@ -17,7 +17,8 @@ from symphony_fl.build.components import build_row_skill, held_out_tasks
 from symphony_fl.build.learners import task_form
 from symphony_fl.build.resources import choose_threads, count_concurrent_agents
 from symphony_fl.build.sources import (
-    find_proposing_source,
+    find_starting_source,
+    get_source,
 )
 from symphony_fl.config.learning import SelfPlayOptions
 from symphony_fl.config.options import Recipe
@@ -100,7 +101,9 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
     parameters = count_parameters(recipe)
     token = 2 * parameters / (speed.flops * threads)
     step = max(speed.step_seconds, 2 * parameters / (speed.bandwidth * threads))
-    costs = Costs(token, step, *_measure_lengths(recipe, model))
+    costs = get_source(recipe.tasks.rows[0]).adjust_costs(
+        recipe, Costs(token, step, *_measure_lengths(recipe, model))
+    )
     sample, train = costs.sample, costs.train
     beams = max(1, recipe.tasks.rows[0].candidates)
 
@@ -117,7 +120,7 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
     if getattr(learner, "supervise", "") == "unsolved":
         agent += learner.steps * sample(supervised)
     fixed = START_SECONDS + (2 + recipe.has_targets) * evaluate(len(held_out_tasks(recipe)))
-    if source := find_proposing_source(recipe):
+    if source := find_starting_source(recipe):
         once, per_round = source.estimate_proposer(recipe, costs)
         fixed, agent = fixed + once, agent + per_round
     elif isinstance(recipe.selfplay, SelfPlayOptions):

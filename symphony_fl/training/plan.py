@@ -53,6 +53,7 @@ from symphony_fl.training.precision import choose_precision, describe_device_mem
 RECIPE_FILE = "recipe.yaml"
 BATCH_FACTORS = (4, 2, 1)  # on an accelerator, where a decoding step takes as long for many rows as for few
 MIN_VALIDATION_ROWS = 3  # fewer would select an adapter at random
+TIMEOUT_MARGIN = 3  # of `limits.round_timeout` over the estimate of a round or an evaluation
 _ROW_KEY = "tasks.rows."
 
 
@@ -119,7 +120,8 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
         return recipe
     rows = defaults["tasks"]["rows"][0] | {"source": ""}
     report(describe_device_memory(recipe))
-    report(f"the recipe's template and labels are sent to the devices; each needs --data {rows['name']}=PATH")
+    needed = f"--data {rows['name']}=PATH" if request.data else f"--env {rows['name']}=FILE.py:CLASS"
+    report(f"the recipe's template and labels are sent to the devices; each needs {needed}")
     return check_recipe(build(hardware, sizes, {"tasks": {"rows": [rows]}}), local=False)
 
 
@@ -143,7 +145,9 @@ def _read_request(
             raise LocalRecipeError("--from and adapter.start both name an adapter; give one of them")
         base["adapter"] = start.adapter
         base["model"]["revision"] = start.revision if base["model"]["name"] == start.model else ""
-        base["tasks"]["system"] = start.recipe.tasks.system if start.recipe else ""
+        base["tasks"] |= (
+            start.recipe.tasks.model_dump(include={"system", "tool_format"}) if start.recipe else {}
+        )
     asked = build_recipe(base, overrides)
     if not request.on_devices:
         check_needs_no_devices(asked)
@@ -281,6 +285,10 @@ def _size_run(
         values["limits"] = {"divergence": "stop", "minutes": length.minutes}
     elif request.minutes and recipe.autonomous:
         values["strategy"] = {"name": strategy, "seconds": 60.0 * request.minutes}
+    longest = TIMEOUT_MARGIN * max(durations.round + durations.validation, durations.fixed)
+    # Otherwise slow agents would count as missing.
+    if longest > recipe.limits.round_timeout:
+        values["limits"] = values.get("limits", {}) | {"round_timeout": float(math.ceil(longest))}
     return values, length, durations
 
 
@@ -289,8 +297,10 @@ def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
 
     Raises LocalRecipeError for missing data or conflicting arguments.
     """
-    if not request.data:
-        raise LocalRecipeError("train: name a data file, a folder or a hub dataset")
+    if not (named := [*request.data, request.rows.get("env", "").rpartition(":")[2]])[0]:
+        raise LocalRecipeError(
+            "train: name a data file, a folder, a hub dataset, or an --env that generates tasks"
+        )
     several = len(request.data) > 1
     if request.on_devices and (several or request.partition or request.rows.get("test")):
         raise LocalRecipeError(
@@ -299,8 +309,8 @@ def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
     for key in ("unlabelled", "questions", "writer") if request.on_devices else ():
         if request.rows.get(key) and (key, request.rows[key]) != ("writer", "self"):
             raise LocalRecipeError(f"--{key}: with --network, each device names its own: symphony up --{key}")
-    options: dict[str, Any] = {"name": _name_skill(request.data[0])}
-    options |= {"files": list(request.data)} if several else {"source": request.data[0]}
+    options: dict[str, Any] = {"name": _name_skill(named[0])}
+    options |= {"files": list(request.data)} if several else {"source": "".join(request.data)}
     options |= parse_partition(request.partition or ("none" if several or request.on_devices else "iid"))
     options |= {key: value for key, value in request.rows.items() if value}
     for item in request.overrides:

@@ -40,7 +40,7 @@ def plan_shared_task(
     `labels` replace those of the founder's data; the first spelling of each counts.
     """
     keys = {item.partition("=")[0] for item in request.overrides}
-    if len(request.data) != 1 or request.partition or keys & {"agents", "strategy", "strategy.name"}:
+    if len(request.data) > 1 or request.partition or keys & {"agents", "strategy", "strategy.name"}:
         raise LocalRecipeError(
             "--peers takes one source, and no --partition, agents or strategy: each member has its own data"
         )
@@ -63,16 +63,18 @@ def plan_shared_task(
         overrides = [item for item in overrides if not item.startswith("tasks.rows.labels=")]
     recipe = plan_training(
         replace(request, rows=rows, overrides=overrides, on_devices=True),
-        lambda line: None if line.endswith("=PATH") else report(line),  # the invitations show the command
+        lambda line: (
+            None if line.endswith(("=PATH", ":CLASS")) else report(line)
+        ),  # the invitations show the command
     )
     options = recipe.tasks.rows[0]
-    own["source"] = request.data[0]
+    own["source"] = "".join(request.data)
     resolve_row_paths({"tasks": {"rows": [own]}}, Path.cwd())
     if (
         options.metric in ("exact", "match")
         and options.answer
         and options.levels == "auto"
-        and not options.labels
+        and not (options.labels or options.env or options.tools)
     ):
         if len(answers := _count_answers(options, own["source"], options.split)) == 1:
             report("every row has the same answer; planning a classifier to which the members add labels")
@@ -87,9 +89,10 @@ def plan_shared_task(
         if not (Path(recipe.adapter.start) / MEMBER).is_file():
             raise LocalRecipeError("--from: with --peers, it must name an earlier run with peers")
         recipe = _change(recipe, "adapter", start=f"run:{read_run_name(Path(recipe.adapter.start))}")
-    own |= {"data": own.pop("source"), "rewards": options.rewards}
+    own |= {"data": own.pop("source"), "rewards": options.rewards, "env": options.env, "tools": options.tools}
     names = [entry if parse_reward_model(entry) else os.path.basename(entry) for entry in options.rewards]
-    return _change_rows(recipe, rewards=names), Bindings(
+    code = {"env": os.path.basename(options.env), "tools": list(map(os.path.basename, options.tools))}
+    return _change_rows(recipe, rewards=names, **code), Bindings(
         **{key: {options.name: value} for key, value in own.items() if value}
     )
 
@@ -120,6 +123,7 @@ def describe_task(recipe: Recipe) -> dict[str, str]:
         "prompt": repr(rows.template) if rows.template else rows.prompt and f"column {rows.prompt!r}",
         "labels": ", ".join(map(repr, rows.labels)),
         "rewards": ", ".join(rows.rewards),
+        "tools": ", ".join(filter(None, (rows.env, *rows.tools))),
         "run": f"{recipe.agents} members, "
         + ("until stopped" if recipe.open_ended else f"{recipe.rounds} rounds"),
         "shared": "adapter updates and mean rewards"

@@ -99,3 +99,11 @@ def test_the_example_reward_prefers_a_real_sentence():
         "Dog park dog park dog park.": 0,
     }
     assert score(list(rewards), ["dog park"] * 5) == list(rewards.values())
+
+
+def test_a_long_round_does_not_count_as_missing_agents(plan, monkeypatch):
+    monkeypatch.setattr(
+        "symphony_fl.training.plan.estimate_durations", lambda *_, **__: Durations(0, 4000, 0)
+    )
+    assert plan(SENTENCES, rewards=REWARD).limits.round_timeout == 12000
+    assert plan(SENTENCES, "limits.round_timeout=50", rewards=REWARD).limits.round_timeout == 50

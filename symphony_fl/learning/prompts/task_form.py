@@ -9,7 +9,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from jinja2 import TemplateError
@@ -22,6 +24,7 @@ from symphony_fl.learning.model.tokenizer import with_plain_text
 from symphony_fl.learning.prompts.markers import MARKERS, to_model_tags, to_think_tags
 from symphony_fl.learning.prompts.prompt import Prompt, as_prompt, task_prompt
 from symphony_fl.learning.prompts.targets import append_prefill, close_reasoning
+from symphony_fl.learning.prompts.tool_formats import NativeFormat, choose_tool_format
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import ChatSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
@@ -44,11 +47,13 @@ class TaskForm:
     chat : by the chat template; else in few-shot lines, and the rest has no meaning.
     system : a system prompt that precedes the skill's instruction.
     thinking : a model whose template can switch that off may think before it answers.
+    native_tools : rows offer their tools in the template's own format, if it has one.
     """
 
     chat: bool = False
     system: str = ""
     thinking: bool = False
+    native_tools: bool = False
 
     def prompt(self, base: Base | TextModel, task: Task, history: Sequence[tuple[str, str]] = ()) -> Prompt:
         """Render a task, after the (role, text) messages of `history`.
@@ -61,6 +66,8 @@ class TaskForm:
             The model has no chat template, or its template rejects the messages.
         """
         skill = get_skill(task.skill)
+        if isinstance(skill, PromptAnswer) and (rendered := skill.render(self, base, task, history)):
+            return rendered
         vote = skill.build_vote(task) if isinstance(skill, PromptAnswer) else None
         if not self.chat:
             *earlier, last = (
@@ -72,9 +79,7 @@ class TaskForm:
         assert isinstance(skill, ChatSkill)  # check_recipe sees to it
         if isinstance(skill, PromptAnswer) and (written := self.read_rendered(base, task)):
             return Prompt(written, skill.chat_stop, whole=True)
-        prompt = self.render_messages(
-            base, _insert_history(_prepend_system(skill.chat(task), self.system), history)
-        )
+        prompt = self._render_row(base, self.add_context(skill.chat(task), history))
         if not isinstance(skill, PromptAnswer):
             return prompt
         text, prefill = prompt.text, task.example.prefill if task.example else ""
@@ -90,6 +95,17 @@ class TaskForm:
         elif skill.skips_reasoning:
             text = close_reasoning(text)
         return replace(prompt, text=text, stop=skill.chat_stop, prefill=prefill, vote=vote)
+
+    def _render_row(self, base: Base | TextModel, messages: Messages) -> Prompt:
+        """Render messages. Their tools stay text unless `native_tools` is set and the template accepts them."""
+        tool_format = self.native_tools and choose_tool_format(base.transformers_tokenizer(), self.thinking)
+        if isinstance(tool_format, NativeFormat):
+            converted, tools = tool_format.convert_messages(messages)
+            with suppress(ConversationError):
+                if tools:
+                    prompt = self.render_messages(base, *tool_format.offer_tools(converted, tools))
+                    return replace(prompt, tools=tools, tool_format=tool_format)
+        return self.render_messages(base, messages)
 
     def read_rendered(self, base: Base | TextModel, task: Task) -> str:
         """Return the prompt of a dataset row that is already in this model's chat template, or else an empty string.
@@ -126,20 +142,25 @@ class TaskForm:
         if not self.chat:
             return Prompt("\n\n".join([*(f"{role.title()}: {text}" for role, text in turns), "Assistant:"]))
         *history, (role, text) = turns
-        last = _prepend_system([{"role": role, "content": text}], self.system)
-        return self.render_messages(base, _insert_history(last, history))
+        return self.render_messages(base, self.add_context([{"role": role, "content": text}], history))
 
-    def render_messages(self, base: Base | TextModel, messages: Messages) -> Prompt:
-        """Escape messages and apply the chat template. Raises ModelError as `prompt` does."""
+    def add_context(self, messages: Messages, history: Sequence[tuple[str, str]]) -> Messages:
+        """Return the messages after the run's system prompt and the (role, text) messages of `history`."""
+        return _insert_history(_prepend_system(messages, self.system), history)
+
+    def render_messages(self, base: Base | TextModel, messages: Messages, tools: Any = None) -> Prompt:
+        """Escape messages and apply the chat template with its `tools`. Raises ModelError as `prompt` does."""
         roles = ", ".join(message["role"] for message in messages[:12]) + (
             ", ..." if len(messages) > 12 else ""
         )
         special = _list_special(base)  # only the template may end a message and begin another
         messages = [one | {"content": with_plain_text(one["content"], special)} for one in messages]
+        if tools:  # they and the calls are text too
+            messages, tools = _escape_texts([messages, tools], special)
         if messages[0]["role"] == "system" and not self._supports_system(base, messages):
             messages = _merge_system(messages)
         try:
-            text = self._rendered(base, messages)
+            text = self._rendered(base, messages, tools)
         except TemplateError as error:
             raise ConversationError(f"the chat template rejects the roles {roles}: {error}") from None
         return Prompt(text, whole=True, thinks=self.thinking and can_think(base))
@@ -154,7 +175,7 @@ class TaskForm:
         except TemplateError:
             return False
 
-    def _rendered(self, base: Base | TextModel, messages: Messages) -> str:
+    def _rendered(self, base: Base | TextModel, messages: Messages, tools: Any = None) -> str:
         """Apply the chat template with a generation prompt, without escaping. Raises ModelError if there is none."""
         tokenizer = base.transformers_tokenizer()
         if tokenizer.chat_template is None:
@@ -162,7 +183,7 @@ class TaskForm:
                 f"model.name = {base.name!r}: has no chat template; tasks.prompt must be 'few_shot'"
             )
         text = tokenizer.apply_chat_template(
-            messages, tokenize=False, add_generation_prompt=True, enable_thinking=self.thinking
+            messages, tools, tokenize=False, add_generation_prompt=True, enable_thinking=self.thinking
         )
         return str(text)
 
@@ -210,6 +231,15 @@ def _list_special(base: Base | TextModel) -> list[str]:
         for token in base.transformers_tokenizer().added_tokens_decoder.values()
         if token.special
     ]
+
+
+def _escape_texts(value: Any, special: Sequence[str]) -> Any:
+    """Return a JSON value with the special tokens in all its texts broken up."""
+    if isinstance(value, dict):
+        return {_escape_texts(key, special): _escape_texts(item, special) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_escape_texts(item, special) for item in value]
+    return with_plain_text(value, special) if isinstance(value, str) else value
 
 
 def _prepend_system(messages: Messages, system: str) -> Messages:

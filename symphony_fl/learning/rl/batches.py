@@ -64,6 +64,12 @@ class Batch:
     all_rows: int
     all_tokens: int
     anchor: Anchor | None
+    turn_mask: torch.Tensor | None = None
+
+    @property
+    def sampled_mask(self) -> torch.Tensor:
+        """The mask [B, T] of the tokens that the model wrote, which alone enter the loss."""
+        return self.completion_mask if self.turn_mask is None else self.turn_mask
 
     def parts(self, rows: int, forward: Forward | None = None) -> Iterator[Batch]:
         """Yield micro-batches of at most ``rows`` distinct rows that fit the memory budget of ``forward``."""
@@ -77,6 +83,7 @@ class Batch:
                 self.all_rows,
                 self.all_tokens,
                 self.anchor,
+                self.sampled_mask[part, : selected.widths[1]],
             )
 
 
@@ -174,6 +181,9 @@ def encoded(
         torch.tensor(row if end else [*row, *(end_ids or [tokenizer.eos_token_id])])
         for row, end in zip(ids, suffixes, strict=True)
     ]
+    for index, (prompt, (_, text)) in enumerate(zip(prompts, texts, strict=True)):
+        if prompt.tool_format and (calls := prompt.tool_format.encode_target(text)):
+            rows[index] = torch.tensor(calls)
     padded = torch.nn.utils.rnn.pad_sequence(rows, batch_first=True, padding_value=tokenizer.pad_token_id)
     mask = torch.nn.utils.rnn.pad_sequence([torch.ones_like(row) for row in rows], batch_first=True)
     parts = (*left_padded(prompt_ids, tokenizer.pad_token_id), padded, mask)

@@ -31,8 +31,9 @@ from typing import Protocol
 import numpy as np
 import torch
 
+from symphony_fl.learning.environments.episode import measure_episodes
 from symphony_fl.learning.model.adapters import Policy
-from symphony_fl.learning.report import LearnReport, Meter, find_truncated
+from symphony_fl.learning.report import LearnReport, Meter
 from symphony_fl.learning.rl.batches import Anchor, Scored
 from symphony_fl.learning.rl.grpo_loss import group_advantages, mixed_advantages
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
@@ -177,12 +178,14 @@ class GRPO:
         with meter.clock("score"):
             ids = rollout.list_completion_ids()
             rewards_NG, scores_NG = score_groups(tasks, rollout.texts, ids, global_step)
-            truncated_NG = torch.tensor(find_truncated(ids, limit, end_ids)).view_as(rewards_NG)
+            truncated_NG = torch.tensor(rollout.find_unfinished(limit, end_ids)).view_as(rewards_NG)
             penalized_NG = rewards_NG - self.settings.truncation_penalty * truncated_NG
             advantages_NG = advantages(tasks, penalized_NG, self.settings.scale_rewards, self.baseline)
-        tokens = int(rollout.completion_mask.sum())
+        tokens = int(rollout.sampled_mask.sum())
         meter.sampled([task.skill for task in tasks], rewards_NG, advantages_NG, tokens)
         meter.measure_lengths(tasks, ids, limit, end_ids)
+        for metric in measure_episodes(rollout.episodes) if rollout.episodes else ():
+            meter.add(*metric)
         meter.attempted(tasks, rollout.texts, scores_NG, policy)
         scored = Scored(rollout, policy, advantages_NG.reshape(-1), self.settings.samples, anchor=self.anchor)
         losses = None

@@ -214,8 +214,9 @@ class PolicyGradient:
             rollout.logprobs[rows],
             advantages_B[rows],
             all_rows=len(mask),
-            all_tokens=int(mask.sum()),
+            all_tokens=int(rollout.sampled_mask.sum()),
             anchor=anchor,
+            turn_mask=rollout.sampled_mask[rows],
         )
 
     def _compute_loss(self, part: Batch, weight: float, metrics: list[_Metric]) -> torch.Tensor:
@@ -225,7 +226,8 @@ class PolicyGradient:
         """
         reference = None if part.anchor is None else self._compute_reference_logprobs(part, part.anchor)
         logprobs = self._compute_logprobs(part)
-        tokens = int(part.completion_mask.sum())
+        mask = part.sampled_mask
+        tokens = int(mask.sum())
         by_tokens = self.settings.normalization == "token"
         share = tokens / part.all_tokens if by_tokens else len(part.advantages) / part.all_rows
         loss = (
@@ -235,7 +237,7 @@ class PolicyGradient:
                 logprobs,
                 part.old_logprobs,
                 part.advantages,
-                part.completion_mask,
+                mask,
                 clip_low=self.settings.clip_low,
                 clip_high=self.settings.clip_high,
                 kl=0.0 if part.anchor is None else part.anchor.weight,
@@ -247,7 +249,6 @@ class PolicyGradient:
                 kl_correction=self.settings.kl_correction,
             )
         )
-        mask = part.completion_mask
         log_ratio = (logprobs.detach() - part.old_logprobs) * mask
         metrics += [
             ("loss", float(loss.detach()), 0),

@@ -25,6 +25,7 @@ from typing import Any
 import torch
 from torch.nn.utils.rnn import pad_sequence
 
+from symphony_fl.learning.environments.episode import Episode, Transcript, start_episodes
 from symphony_fl.learning.model.forward import (
     BudgetedForward,
     Cache,
@@ -37,6 +38,7 @@ from symphony_fl.learning.prompts.prompt import Prompt, as_prompt, task_prompt
 from symphony_fl.learning.prompts.stop_strings import StopStrings, completion_texts
 from symphony_fl.learning.report import find_truncated
 from symphony_fl.learning.rl.beam_search import Search, run_searches
+from symphony_fl.learning.rl.episode_sampling import Choose, play_episodes
 from symphony_fl.learning.rl.inverse_cdf import draw_tokens, to_fixed_point
 from symphony_fl.learning.rl.micro_batches import Tokens, distinct_rows, prepare_plan, split_rows
 from symphony_fl.learning.rl.rewards import score_completions
@@ -68,6 +70,8 @@ class Rollout:
         at temperature 1); 0 where masked.
     texts : the completions without special tokens, up to their stop strings.
     support : by row, the share of the votes for an answer that a vote chose; its text is then that answer.
+    episodes, turn_mask : if the completions are episodes, these, and int64 [B, T] with 1 on the model's own tokens.
+        The completions then include the tools' results, and the texts are transcripts.
     """
 
     prompt_ids: torch.Tensor
@@ -77,12 +81,31 @@ class Rollout:
     logprobs: torch.Tensor
     texts: list[str]
     support: dict[int, float] = field(default_factory=dict)
+    episodes: Sequence[Episode] = ()
+    turn_mask: torch.Tensor | None = None
+
+    @property
+    def sampled_mask(self) -> torch.Tensor:
+        """The mask [B, T] of the tokens that the model wrote."""
+        return self.completion_mask if self.turn_mask is None else self.turn_mask
 
     def select(self, rows: Sequence[int]) -> Rollout:
         """Return these rows, without their `support`."""
         tensors = self.prompt_ids, self.prompt_mask, self.completion_ids, self.completion_mask, self.logprobs
         prompt_ids, prompt_mask, ids, mask, logprobs = (tensor[list(rows)] for tensor in tensors)
-        return Rollout(prompt_ids, prompt_mask, ids, mask, logprobs, [self.texts[row] for row in rows])
+        selected = Rollout(prompt_ids, prompt_mask, ids, mask, logprobs, [self.texts[row] for row in rows])
+        if self.turn_mask is not None:
+            selected.episodes, selected.turn_mask = (
+                [self.episodes[row] for row in rows],
+                self.turn_mask[list(rows)],
+            )
+        return selected
+
+    def find_unfinished(self, limit: int, end_ids: Sequence[int]) -> list[bool]:
+        """Return for each row whether `limit` cut it off, or its episode ended without a reply."""
+        if self.episodes:
+            return [episode.ending != "reply" for episode in self.episodes]
+        return find_truncated(self.list_completion_ids(), limit, end_ids)
 
     def list_completion_ids(self) -> list[list[int]]:
         """Return the token ids of each completion, without padding."""
@@ -91,7 +114,7 @@ class Rollout:
 
     def confidences(self) -> list[float]:
         """Return each completion's confidence: its `support`, or the geometric mean probability of its tokens."""
-        mean_B = self.logprobs.sum(1) / self.completion_mask.sum(1)
+        mean_B = self.logprobs.sum(1) / self.sampled_mask.sum(1)
         return [self.support.get(row, min(1.0, mean)) for row, mean in enumerate(mean_B.exp().tolist())]
 
 
@@ -108,6 +131,8 @@ def generate(
     observe: Observer | None = None,
 ) -> Rollout:
     """Complete each prompt until the end of sequence, one of its stop strings, or ``max_new_tokens``.
+
+    Prompts with a scenario are played as episodes (`episode_sampling.py`), whose results count towards the limit.
 
     A prompt that is mere text has no stop strings. ``end_ids`` end a completion as the tokenizer's end of sequence does
     (`Base.end_ids`). ``temperature`` 0 is greedy and needs no seed. The model is used in the mode (train or eval) it is
@@ -135,6 +160,8 @@ def generate(
             forward.device
         )
         choose = partial(_choose, temperature, top_p)
+        if parsed_prompts[0].scenario:
+            return _play(forward, tokenizer, parsed_prompts, uniforms_BT, choose, end_ids, observe)
         prompt_ids, prompt_mask, source_B = encode_prompts(tokenizer, parsed_prompts, forward.device)
         ends = torch.tensor([tokenizer.eos_token_id, *end_ids])
         _check_length(prompt_ids.shape[1], max_new_tokens, forward.context)
@@ -159,6 +186,50 @@ def generate(
         raise LogitsNotFinite("the model's logits are not finite")
     texts = decode_completions(tokenizer, parsed_prompts, ids)
     return Rollout(tokens.prompt_ids, tokens.prompt_mask, ids, mask, logprobs, texts)
+
+
+def _play(
+    forward: Forward,
+    tokenizer: Tokenizer,
+    prompts: Sequence[Prompt],
+    uniforms_BT: torch.Tensor,
+    choose: Choose,
+    end_ids: Sequence[int],
+    observe: Observer | None,
+) -> Rollout:
+    """Play one episode per prompt. `observe` can end an episode, but receives no tokens."""
+    episodes, padding = start_episodes(prompts), tokenizer.pad_token_id
+    for episode, ids in zip(
+        episodes, prompt_tokens(tokenizer, [(one.prompt, True) for one in episodes]), strict=True
+    ):
+        episode.prompt_ids = ids
+    prompt_ids, prompt_mask = (
+        one.to(forward.device) for one in left_padded([episode.prompt_ids for episode in episodes], padding)
+    )
+    _check_length(prompt_ids.shape[1], uniforms_BT.shape[1], forward.context)
+    room = prompt_ids.new_ones(len(episodes), uniforms_BT.shape[1])
+    tokens = Tokens(prompt_ids, prompt_mask, room, room)
+    ends = {tokenizer.eos_token_id, *end_ids, *episodes[0].scenario.format.end_ids}
+    with _pack_weights(forward, tokens):
+        for rows in split_rows(forward, tokens, "sample"):
+            is_late = observe and partial(lambda start, row: observe(start + row, []), rows.start)
+            play_episodes(forward, episodes[rows], uniforms_BT[rows], choose, ends, padding, is_late)
+    pad = partial(_pad_rows, forward.device)
+    return Rollout(
+        prompt_ids,
+        prompt_mask,
+        pad([episode.ids for episode in episodes], padding),
+        pad([[1] * len(episode.ids) for episode in episodes]),
+        pad([episode.logprobs for episode in episodes]),
+        list(map(Transcript.of, episodes)),
+        episodes=episodes,
+        turn_mask=pad([episode.sampled for episode in episodes]).long(),
+    )
+
+
+def _pad_rows(device: torch.device, rows: Sequence[Sequence[float]], value: int = 0) -> torch.Tensor:
+    """Return rows of different lengths as one tensor, padded on the right."""
+    return pad_sequence([torch.tensor(row) for row in rows], True, value).to(device)
 
 
 def generate_answers(
@@ -202,10 +273,7 @@ def _search_candidates(
         run_searches(forward, searches, tokens)
     owners = [row for row, search in enumerate(searches) for _ in search.ended]
     beams = [beam for search in searches for beam in sorted(search.ended, reverse=True)]
-
-    def pad(rows: Sequence[Sequence[float]], value: int = 0) -> torch.Tensor:
-        return pad_sequence([torch.tensor(row) for row in rows], True, value).to(forward.device)
-
+    pad = partial(_pad_rows, forward.device)
     ids = pad([beam.ids for beam in beams], tokenizer.pad_token_id)
     mask, logprobs = pad([[1] * len(beam.ids) for beam in beams]), pad([beam.logprobs for beam in beams])
     texts = decode_completions(tokenizer, [prompts[row] for row in owners], ids)
@@ -223,7 +291,11 @@ def _pack_weights(forward: Forward, tokens: Tokens) -> AbstractContextManager[No
 def decode_completions(tokenizer: Tokenizer, prompts: Sequence[Prompt], ids: torch.Tensor) -> list[str]:
     """Return the texts of completions [B, T] up to their stop strings, with a thinking tag that the prompt opened."""
     texts = completion_texts(tokenizer, ids.tolist(), [prompt.stop for prompt in prompts])
-    return [reopen_thoughts(prompt.text, text) for prompt, text in zip(prompts, texts, strict=True)]
+    return [
+        (prompt.tool_format and prompt.tool_format.decode_answer(row, prompt))
+        or reopen_thoughts(prompt.text, text)
+        for prompt, row, text in zip(prompts, ids.tolist(), texts, strict=True)
+    ]
 
 
 def _check_length(prompt: int, new: int, context: int | None) -> None:
@@ -293,7 +365,7 @@ def complete_greedily(
                 seed=None,
                 end_ids=end_ids,
             )
-        except LogitsNotFinite as error:
+        except (LogitsNotFinite, PromptTooLong) as error:  # an environment's `reset` may lengthen a prompt
             logger.warning("generation failed for %d tasks: %s", len(batch), error)
             skips[error.name] += len(batch)
             continue
@@ -334,7 +406,7 @@ def answer_greedily(
             scores.tolist(),
             rollout.confidences(),
             map(len, ids),
-            find_truncated(ids, max_new_tokens, (tokenizer.eos_token_id, *end_ids)),
+            rollout.find_unfinished(max_new_tokens, (tokenizer.eos_token_id, *end_ids)),
         )
         yield from zip(batch, answers, strict=True)
 
@@ -389,7 +461,7 @@ def _decode(
     forward: Forward,
     tokens: Tokens,
     uniforms_BT: torch.Tensor,
-    choose: Callable[[torch.Tensor, torch.Tensor], tuple[torch.Tensor, torch.Tensor]],
+    choose: Choose,
     ends: torch.Tensor,
     stops: StopStrings,
     observe: Callable[[torch.Tensor, torch.Tensor], torch.Tensor] | None,

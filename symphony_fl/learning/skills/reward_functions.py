@@ -104,8 +104,8 @@ class RewardFunctions:
             except ArgumentError as error:
                 raise RewardError(f"reward {entry!r}: {error}") from None
             except (Exception, SystemExit) as error:
-                raise RewardError(f"reward {entry!r} failed: {_describe_error(error, entry)}") from error
-            rewards = _check_rewards(entry, result, len(completions))
+                raise RewardError(f"reward {entry!r} failed: {describe_error(error, entry)}") from error
+            rewards = check_rewards(entry, result, len(completions))
             suffix = f"-{index + 1}" if names.count(names[index]) > 1 else ""
             self._log(f"reward_function/{names[index]}{suffix}", rewards.values())
             for row, reward in rewards.items():
@@ -142,18 +142,23 @@ def save_reward(function: Callable[..., Any], folder: Path) -> str:
     if not callable(function):
         raise RewardError(f"reward {function!r:.80}: must be a function or 'file.py:function'")
     try:
-        name, source = build_source(function)
+        entry = save_definition(function, folder)
     except SourceError as error:
         raise RewardError(
             f"reward {getattr(function, '__name__', type(function).__name__)!r} cannot be passed to the agents' "
             f"processes: {error}. Define it in a file of its own and pass 'file.py:function'."
         ) from None
+    _load_function(entry)
+    return entry
+
+
+def save_definition(value: Any, folder: Path) -> str:
+    """Write a file that defines a function or a class, and return its ``file.py:NAME`` entry. Raises SourceError."""
+    name, source = build_source(value)
     data = source.encode()
     file = made(Path(folder)).resolve() / f"{name}_{hashlib.sha256(data).hexdigest()[:12]}.py"
     write_atomically(file, data)
-    entry = f"{file}:{name}"
-    _load_function(entry)
-    return entry
+    return f"{file}:{name}"
 
 
 def _load_function(entry: str) -> Callable[..., Any]:
@@ -176,7 +181,7 @@ def _load_function(entry: str) -> Callable[..., Any]:
         module = import_source(source)
         function: Callable[..., Any] | None = getattr(module, name, None)  # a lazy module imports it here
     except (Exception, SystemExit) as error:
-        raise RewardError(f"reward {entry!r}: import failed: {_describe_error(error, entry)}") from error
+        raise RewardError(f"reward {entry!r}: import failed: {describe_error(error, entry)}") from error
     if not callable(function):
         names = [key for key, value in vars(module).items() if inspect.isfunction(value)]
         available = ", ".join(getattr(module, "__all__", names)) or "none"
@@ -187,7 +192,7 @@ def _load_function(entry: str) -> Callable[..., Any]:
         )
     except (Exception, SystemExit) as error:
         raise RewardError(
-            f"reward {entry!r}: {name}() failed: {_describe_error(error, entry)}. {_suggest_instance(entry)}"
+            f"reward {entry!r}: {name}() failed: {describe_error(error, entry)}. {_suggest_instance(entry)}"
         ) from error
 
 
@@ -204,7 +209,7 @@ def _suggest_instance(entry: str) -> str:
     )
 
 
-def _check_rewards(entry: str, result: Any, count: int) -> dict[int, float]:
+def check_rewards(entry: str, result: Any, count: int) -> dict[int, float]:
     """Return a function's rewards by completion index, without those that are None.
 
     Raises `RewardError` unless `result` holds `count` values, each a finite number or None.
@@ -234,7 +239,7 @@ def _check_rewards(entry: str, result: Any, count: int) -> dict[int, float]:
     return rewards
 
 
-def _describe_error(error: BaseException, entry: str) -> str:
+def describe_error(error: BaseException, entry: str) -> str:
     """Format an exception with the line of the user's file that raised it, or else the last file and line."""
     source, text = entry.rpartition(":")[0], f"{type(error).__name__}: {error}"
     file, frames = str(Path(source).expanduser().resolve()), traceback.extract_tb(error.__traceback__)

@@ -57,6 +57,7 @@ class Databases(Source):
     own_options = ("questions", "shapes", "writer", *_INHERITED)
     unused_options = ("documents", "labels", "layout")
     exported_options = ("name", "metric", "template", "max_new_tokens", "stop", "multiline", *_INHERITED)
+    load_arguments = ("database",)
     template_fields = ("tables", "question")
     is_generated = has_control = True
     min_steps = 36

@@ -68,7 +68,8 @@ class Rows(Source):
         if plan.earlier and "tasks.rows.template" not in plan.keys:
             options = inheritance.inherit_template(plan.earlier, options, plan.profile)
         thinks = plan.chat and plan.profile.has_reasoning and not options.get("rewards")
-        return {"rows": [options], "system": plan.profile.system if plan.chat else "", "thinking": thinks}
+        tasks = {"rows": [options], "system": plan.profile.system if plan.chat else "", "thinking": thinks}
+        return tasks | _choose_tool_format(plan, options, thinks)
 
     def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
         from symphony_fl.sources.rows.inference import MAX_LISTED_LABELS
@@ -150,6 +151,26 @@ class Rows(Source):
 
 
 ROWS = Rows()
+
+
+def _choose_tool_format(plan: PlanContext, options: Values, thinks: bool) -> Values:
+    """Return the `tasks` values for rows with tools in the model's own format, if it has one that is wanted."""
+    from symphony_fl.learning.prompts.tool_formats import NativeFormat, choose_tool_format
+
+    layout, is_given = plan.profile.first.columns.layout, "tasks.tool_format" in plan.keys
+    is_wanted = plan.recipe.tasks.tool_format == "native" or not (is_given or plan.recipe.adapter.start)
+    if not (is_wanted and plan.chat and layout and layout.tools):
+        return {}
+    if not isinstance(tool_format := choose_tool_format(plan.model.tokenizer, thinks), NativeFormat):
+        if is_given:
+            raise LocalRecipeError(
+                f"tasks.tool_format=native: the template of {plan.model.name} has no format for tools"
+            )
+        return {}
+    answers = [example.answers[0] for example in plan.profile.sample[:200] if example.answers]
+    longest = max((len(tool_format.encode_target(answer) or ()) for answer in answers), default=0)
+    limit = plan.given.get("max_new_tokens") or max(options["max_new_tokens"], longest + longest // 4)
+    return {"tool_format": "native", "rows": [options | {"max_new_tokens": limit}]}
 
 
 def report_unlabelled(parts: Sequence[PromptAnswer], report: Report) -> None:

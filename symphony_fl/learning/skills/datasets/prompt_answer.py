@@ -16,7 +16,7 @@ from dataclasses import KW_ONLY, dataclass, field, replace
 from functools import cached_property, partial
 from itertools import zip_longest
 from pathlib import Path
-from typing import Any, ClassVar, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, Self
 
 import numpy as np
 
@@ -40,6 +40,10 @@ from symphony_fl.learning.skills.datasets.row_sets import (
 from symphony_fl.learning.skills.datasets.unlabelled import Unlabelled, load_unlabelled, split_unlabelled
 from symphony_fl.learning.skills.questions import ONE_LINE
 from symphony_fl.learning.skills.reward_functions import RewardFunctions
+
+if TYPE_CHECKING:
+    from symphony_fl.learning.prompts.prompt import Prompt
+    from symphony_fl.learning.prompts.task_form import TaskForm
 
 Progress = Callable[[str], None]
 
@@ -99,6 +103,7 @@ class PromptAnswer:
     skips_reasoning: bool = False
     unlabelled: str = ""
     reads_source: ClassVar[bool] = False  # a request's prompt and answer show the agent's private data
+    runs_tools: ClassVar[bool] = False  # a completion is the transcript of an episode
     fixed_options: ClassVar[tuple[str, ...]] = ()  # that `symphony eval` cannot change
     held_out_note: ClassVar[str] = ""  # about the evaluation without test data
     level_column: ClassVar[str] = ""  # by which partitions are reported; empty: the answer
@@ -112,6 +117,11 @@ class PromptAnswer:
     def path(self) -> str:
         """The source of this agent's training rows."""
         return self.files[self.agent % len(self.files)] if self.files else self.source
+
+    @property
+    def has_rewards(self) -> bool:
+        """Whether the user's code judges the completions."""
+        return self.rewards is not None
 
     @cached_property
     def frame(self) -> tuple[str, str]:
@@ -340,6 +350,16 @@ class PromptAnswer:
         """
         return question, ""
 
+    def render(
+        self, form: TaskForm, base: Any, task: Task, history: Sequence[tuple[str, str]]
+    ) -> Prompt | None:
+        """Return a task's prompt if the skill renders it itself; None for the usual prompt of `chat`."""
+        return None
+
+    def extract_reply(self, completion: str) -> tuple[str, str]:
+        """Return the part of a completion that addresses the user, and the reason if there is none."""
+        return completion, ""
+
     def build_vote(self, task: Task) -> Vote | None:
         """Return the vote that chooses a task's answer; None for the greedy completion."""
         return None
@@ -384,6 +404,10 @@ class PromptAnswer:
     def verify_fields(self, task: Task, completion: str) -> dict[str, float]:
         """Return the score of each field of the answer; none if the metric has no fields."""
         return score_fields(self.metric, *_prepare_scoring(task, completion))
+
+    def break_down(self, task: Task, completion: str, score: float) -> dict[str, float]:
+        """Return the scores that are reported by name besides a completion's `score`: by default its fields'."""
+        return self.verify_fields(task, completion)
 
     def score(
         self,

@@ -1,0 +1,219 @@
+"""One episode: the model's turns, its tools' results, and the limits that end it."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from symphony_fl.learning.environments.toolkit import Toolkit
+from symphony_fl.learning.environments.worker import TimeLimitError, run_calls
+from symphony_fl.storage.transcripts import Step, format_transcript
+
+if TYPE_CHECKING:
+    from symphony_fl.learning.prompts.prompt import Prompt
+    from symphony_fl.learning.prompts.tool_formats import Call, ToolFormat, Turn
+
+MAX_TOKEN_CHARACTERS = 32  # bounds the text that is tokenized to cut a result
+CUT = " [cut]"
+ENDINGS = {
+    "turns": "reached the limit of turns (tasks.rows.max_turns)",
+    "turn_tokens": "reached the token limit of a turn (tasks.rows.turn_tokens)",
+    "tokens": "reached the token limit of an episode (learner.max_new_tokens)",
+    "timeout": "had a tool that timed out (tasks.rows.tool_seconds)",
+}
+"""The ways to end without a reply."""
+
+
+@dataclass(frozen=True)
+class Limits:
+    """The bounds of an episode. `RowsOptions` describes them."""
+
+    max_turns: int = 6
+    turn_tokens: int = 96
+    observation_tokens: int = 200
+    tool_seconds: float = 30.0
+
+
+@dataclass(frozen=True)
+class Scenario:
+    """The setting of a task's episodes.
+
+    Attributes
+    ----------
+    load : returns the toolkit.
+    row, seed : the arguments of `reset`, and the seed of the global generators during it.
+    render : returns the prompt's text, given the text from `reset`.
+    is_request : the task is a user's input, which may lack columns.
+    """
+
+    load: Callable[[], Toolkit]
+    row: Mapping[str, Any]
+    seed: int
+    render: Callable[[str], str]
+    format: ToolFormat
+    limits: Limits
+    is_request: bool = False
+
+
+class Episode:
+    """An episode with an instance of its environment, which is reset here.
+
+    Attributes
+    ----------
+    prompt : the rendered prompt.
+    ids, sampled, logprobs : for each token after the prompt: its id, whether the model wrote it, and its
+        log-probability (0 if not).
+    messages : the turns and results, as TRL's reward functions receive them.
+    ending : "reply", one of `ENDINGS`, or empty while the episode lasts.
+    calls, failures, cuts : the numbers of calls, of those that failed, and of results that were cut.
+    """
+
+    def __init__(self, scenario: Scenario, toolkit: Toolkit) -> None:
+        self.scenario, self.toolkit, self.limits = scenario, toolkit, scenario.limits
+        name = toolkit.route(scenario.row)
+        self.instance, self.signatures = toolkit.take_instance(name), toolkit.signatures[name]
+        self.opening = toolkit.reset(
+            self.instance, scenario.row, scenario.seed, self.limits.tool_seconds, pads=scenario.is_request
+        )
+        self.prompt = scenario.render(self.opening)
+        self.prompt_ids: list[int] = []
+        self.ids: list[int] = []
+        self.sampled: list[bool] = []
+        self.logprobs: list[float] = []
+        self.messages: list[dict[str, Any]] = []
+        self.steps: list[Step] = [("user", self.opening.strip())] * bool(self.opening.strip())
+        self.ending, self.reply = "", ""
+        self.turns = self.calls = self.failures = self.cuts = 0
+
+    def add_turn(self, ids: Sequence[int], logprobs: Sequence[float], ending: str = "") -> Turn:
+        """Record a turn and return its reading. `ending` names the limit that cut it off, if any."""
+        from symphony_fl.learning.prompts.tool_formats import format_call
+
+        turn = self.scenario.format.read_turn(ids, [*self.prompt_ids, *self.ids], self.signatures)
+        self._extend(ids, logprobs)
+        self.turns += 1
+        calls = [{"type": "function", "function": call} for call in turn.calls]
+        self.messages.append(
+            {"role": "assistant", "content": turn.text} | ({"tool_calls": calls} if calls else {})
+        )
+        is_call = bool(turn.calls or turn.problem)
+        self.steps.append(
+            ("call" if is_call else "reply", "\n".join(map(format_call, turn.calls)) or turn.text)
+        )
+        if ending or (is_call and self.turns >= self.limits.max_turns):
+            self.end(ending or "turns")
+        elif not is_call:
+            self.ending, self.reply = "reply", turn.text
+        return turn
+
+    def bind_call(self, call: Call) -> Callable[[], Any]:
+        """Return a function that makes the call, or raises an error that tells the model its mistake."""
+        tools = self.toolkit.list_tools(self.instance)
+
+        def run() -> Any:
+            if call["name"] not in tools:
+                raise ValueError(f"Tool {call['name']} not found.")
+            inspect.signature(tools[call["name"]]).bind(**call["arguments"])
+            return tools[call["name"]](**call["arguments"])
+
+        return run
+
+    def add_results(self, results: Sequence[tuple[str, Any]], limit: int) -> None:
+        """Show the model each (tool, result or exception), unless the episode would reach `limit` tokens."""
+        self.calls += len(results)
+        self.failures += sum(isinstance(result, Exception) for _, result in results)
+        if any(isinstance(result, TimeLimitError) for _, result in results):
+            self.toolkit.discard_instance(self.instance)
+            self.end("timeout")
+            return
+        texts = [(name, self._describe_result(result)) for name, result in results]
+        self.steps += [("result", text) for _, text in texts]
+        ids = self.scenario.format.encode_results(texts)
+        ids = (
+            ids[1:] if ids[:1] == self.ids[-1:] else ids
+        )  # some models stop at the token that opens a result
+        if len(self.ids) + len(ids) >= limit:
+            self.end("tokens")
+            return
+        self.messages += [{"role": "tool", "name": name, "content": text} for name, text in texts]
+        self._extend(ids, None)
+
+    def end(self, ending: str) -> None:
+        """End the episode for one of `ENDINGS`."""
+        self.ending = ending
+        self.steps.append(("end", f"the episode {ENDINGS[ending]}"))
+
+    def _extend(self, ids: Sequence[int], logprobs: Sequence[float] | None) -> None:
+        self.ids += ids
+        self.sampled += [logprobs is not None] * len(ids)
+        self.logprobs += [0.0] * len(ids) if logprobs is None else logprobs
+
+    def _describe_result(self, result: Any) -> str:
+        """Return a result's text as TRL writes it, cut to `observation_tokens`."""
+        limit, tokenizer = self.limits.observation_tokens, self.scenario.format.tokenizer
+        whole = str({"error": str(result)} if isinstance(result, Exception) else result)
+        text = whole[: limit * MAX_TOKEN_CHARACTERS].encode(errors="replace").decode()
+        ids = tokenizer(text, add_special_tokens=False, split_special_tokens=True)["input_ids"]
+        if len(ids) <= limit and len(text) == len(whole):
+            return text
+        self.cuts += 1
+        return str(tokenizer.decode(ids[:limit])) + CUT
+
+
+class Transcript(str):
+    """An episode's text. Its `episode` can be scored until the toolkit's next batch reuses the environment."""
+
+    episode: Episode
+
+    @classmethod
+    def of(cls, episode: Episode) -> Transcript:
+        """Return the transcript of a finished episode."""
+        transcript = cls(format_transcript(episode.steps))
+        transcript.episode = episode
+        return transcript
+
+    def __deepcopy__(self, memo: object) -> str:
+        return str(self)
+
+
+def start_episodes(prompts: Sequence[Prompt]) -> list[Episode]:
+    """Reset one environment for each prompt's scenario, reusing those of the previous batch. Raises ToolkitError."""
+    scenarios = [prompt.scenario for prompt in prompts if prompt.scenario]
+    assert len(scenarios) == len(prompts)  # an environment is its recipe's only skill
+    toolkit = scenarios[0].load()
+    toolkit.release_instances()
+    return [Episode(scenario, toolkit) for scenario in scenarios]
+
+
+def measure_episodes(episodes: Sequence[Episode]) -> Iterator[tuple[str, float, int]]:
+    """Yield the name, total and count of each metric of finished episodes."""
+    calls = sum(episode.calls for episode in episodes)
+    yield "sampled/turns", sum(episode.turns for episode in episodes), len(episodes)
+    yield "sampled/calls", calls, len(episodes)
+    yield "sampled/failed_calls", sum(episode.failures for episode in episodes), calls
+    yield "sampled/cut_results", sum(episode.cuts for episode in episodes), calls
+    for ending in ENDINGS:
+        yield f"sampled/ended_{ending}", sum(episode.ending == ending for episode in episodes), len(episodes)
+
+
+def answer_calls(turns: Mapping[Episode, Turn], limit: int) -> None:
+    """Run the calls of each episode's last turn in order, and show it the results. Episodes advance together."""
+    results: dict[Episode, list[tuple[str, Any]]] = {
+        episode: [("unknown", ValueError(turn.problem))] * bool(turn.problem)
+        for episode, turn in turns.items()
+    }
+    for position in range(max((len(turn.calls) for turn in turns.values()), default=0)):
+        due = {
+            episode: turn.calls[position]
+            for episode, turn in turns.items()
+            if position < len(turn.calls)
+            and not any(isinstance(one, TimeLimitError) for _, one in results[episode])
+        }
+        seconds = next(iter(turns)).limits.tool_seconds
+        outcomes = run_calls([episode.bind_call(call) for episode, call in due.items()], seconds)
+        for (episode, call), outcome in zip(due.items(), outcomes, strict=True):
+            results[episode].append((call["name"], outcome))
+    for episode, pairs in results.items():
+        episode.add_results(pairs, limit)

@@ -1,0 +1,323 @@
+"""The form of tools, calls and results in a conversation: the chat template's own, or else a short one of ours.
+
+    find_order(email="ann@example.com")     a reply that starts like this is a call
+    Result: order 4817                      the next user message
+
+The tokens between two of the model's turns are cut from a rendered sample conversation, so that the model's own tokens
+are never decoded and encoded again.
+"""
+
+from __future__ import annotations
+
+import ast
+import copy
+import json
+import re
+import warnings
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import cached_property, lru_cache
+from itertools import chain
+from os.path import commonprefix
+from typing import Any
+
+from jinja2 import TemplateError
+
+from symphony_fl.data.tool_calls import CALL_START, format_calls, split_tools
+from symphony_fl.data.turns import THINK_END
+from symphony_fl.learning.model.tokenizer import with_plain_text
+from symphony_fl.learning.prompts.markers import decode_texts
+from symphony_fl.learning.prompts.prompt import Prompt
+from symphony_fl.learning.prompts.targets import close_reasoning, fit_reasoning
+from symphony_fl.learning.skills.structured import find_calls
+
+Call = dict[str, Any]
+"""A tool's `name` and its `arguments`."""
+Message = dict[str, Any]
+Signature = dict[str, Any]
+
+INSTRUCTION = "To use a tool, reply only with its call. The tools are:"
+_PROBE = "SymphonyValue"
+_USER: Message = {"role": "user", "content": "Hello"}
+_TAG = re.compile(r"<[^<>\s]+>|\[/?[A-Z_]+\]")
+_CALL = re.compile(r"[A-Za-z_]\w*\(")
+_TYPES = {
+    "string": "str",
+    "integer": "int",
+    "number": "float",
+    "boolean": "bool",
+    "array": "list",
+    "object": "dict",
+}
+
+
+@dataclass(frozen=True)
+class Turn:
+    """A model's turn: its text, and its calls or the `problem` with them. Without either, it is the final reply."""
+
+    text: str
+    calls: list[Call] = field(default_factory=list)
+    problem: str = ""
+
+
+class ToolFormat:
+    """Our short format, for any chat template. `tokenizer` is one of Transformers."""
+
+    is_native = False
+
+    def __init__(self, tokenizer: Any, thinking: bool) -> None:
+        self.tokenizer, self._thinking = tokenizer, thinking
+
+    @cached_property
+    def end_ids(self) -> tuple[int, ...]:
+        """The tokens with which the template ends a call and a reply."""
+        closings = (self._split_turns([("tool", "")], plain=plain)[0] for plain in (False, True))
+        return tuple(ids[-1] for ids in closings if ids and ids[-1] in self.tokenizer.added_tokens_decoder)
+
+    def offer_tools(
+        self, messages: Sequence[Message], tools: Sequence[Signature]
+    ) -> tuple[list[Message], Any]:
+        """Return the messages and the template's `tools` argument that offer these tools."""
+        offer = "\n".join([INSTRUCTION, *map(_describe_tool, tools)])
+        if messages[0]["role"] == "system":
+            offer, messages = f"{messages[0]['content']}\n\n{offer}", messages[1:]
+        return [{"role": "system", "content": offer}, *messages], None
+
+    def read_turn(self, ids: Sequence[int], before: Sequence[int], tools: Sequence[Signature]) -> Turn:
+        """Parse the tokens of a turn, which follow the tokens `before`."""
+        text = decode_texts(self.tokenizer, [ids])[0].rpartition(THINK_END)[2].strip()
+        if not _CALL.match(text):
+            return Turn(text)
+        try:
+            with warnings.catch_warnings(action="ignore"):  # about escape sequences
+                calls = [_read_call(statement, tools) for statement in ast.parse(text).body]
+            json.dumps(calls, ensure_ascii=False).encode()  # only values that JSON and UTF-8 can hold
+        except (SyntaxError, ValueError, TypeError, RecursionError, MemoryError):
+            return Turn(text, problem='write the call as name(argument="value")')
+        return Turn("", calls)
+
+    def write_turn(self, turn: Turn) -> list[int]:
+        """Return the tokens with which the model would write a turn."""
+        prompt = self._render([_USER], is_open=True)
+        whole = self._render([_USER, self._build_message(turn)], is_open=False)
+        shared = re.sub(r"<[^<>\s]*\Z", "", commonprefix([prompt, whole]))  # they may differ within a tag
+        ids = self._encode(fit_reasoning(Prompt(prompt), whole[len(shared) :]))
+        end = next((index for index, token in enumerate(ids) if token in self.end_ids), None)
+        return [*ids, self.tokenizer.eos_token_id] if end is None else ids[: end + 1]
+
+    def encode_results(self, results: Sequence[tuple[str, str]]) -> list[int]:
+        """Return the tokens from the end of a turn to the start of the next, with the (tool, text) `results`."""
+        return self._split_turns([(name, self.escape(text)) for name, text in results])[1]
+
+    def escape(self, text: str) -> str:
+        """Break up all tags by which a text could end its message or pose as a call or a result."""
+        return with_plain_text(text, self._tags)
+
+    @cached_property
+    def _tags(self) -> list[str]:
+        """The tokenizer's added tags, and those that the template writes around a call and a result."""
+        added = self.tokenizer.added_tokens_decoder.values()
+        written = _TAG.findall(self.tokenizer.decode(list(chain(*self._split_turns([("tool", "")])))))
+        return list(
+            dict.fromkeys(
+                [*(one.content for one in added if one.special or _TAG.search(one.content)), *written]
+            )
+        )
+
+    def _build_message(self, turn: Turn) -> Message:
+        return {"role": "assistant", "content": "\n".join(map(format_call, turn.calls)) or turn.text}
+
+    def _build_results(self, results: Sequence[tuple[str, str]]) -> list[Message]:
+        return [{"role": "user", "content": "\n".join(f"Result: {text}" for _, text in results)}]
+
+    def _split_turns(
+        self, results: Sequence[tuple[str, str]], *, plain: bool = False
+    ) -> tuple[list[int], list[int]]:
+        """Return the tokens with which the model closes a call, and those from there to its next turn.
+
+        With `plain`, a reply and a user's message take the place of the call and its results.
+        """
+        if plain or not self.is_native:
+            turn, following = Turn(_PROBE), ToolFormat._build_results(self, results)
+        else:
+            call = {"name": results[0][0], "arguments": {"value": _PROBE}}  # some templates allow only one
+            turn, following = Turn("", [call]), self._build_results(results)
+        start = [_USER, self._build_message(turn)]
+        closing, whole = (
+            self._encode(self._render(messages, is_open=messages is not start).partition(_PROBE)[2])
+            for messages in (start, [*start, *following])
+        )
+        closing = list(commonprefix([closing, whole]))
+        while closing and not self.tokenizer.decode(closing[-1:]).strip():
+            closing.pop()
+        return closing, whole[len(closing) :]
+
+    def _render(self, messages: Sequence[Message], *, is_open: bool) -> str:
+        """Apply the chat template; with `is_open`, up to the start of the model's next turn."""
+        text = self.tokenizer.apply_chat_template(
+            messages, tokenize=False, add_generation_prompt=is_open, enable_thinking=self._thinking
+        )
+        return close_reasoning(text) if is_open and not self._thinking else str(text)
+
+    def _encode(self, text: str) -> list[int]:
+        return list(self.tokenizer(text, add_special_tokens=False, split_special_tokens=False)["input_ids"])
+
+
+class NativeFormat(ToolFormat):
+    """The chat template's own format. Calls are read by the tokenizer's response parser, or else as Hermes's JSON."""
+
+    is_native = True
+
+    def offer_tools(
+        self, messages: Sequence[Message], tools: Sequence[Signature]
+    ) -> tuple[list[Message], Any]:
+        return list(messages), [{"type": "function", "function": tool} for tool in tools]
+
+    def read_turn(self, ids: Sequence[int], before: Sequence[int], tools: Sequence[Signature]) -> Turn:
+        from trl.chat_template_utils import parse_response
+
+        written, text = self.tokenizer.decode(ids), decode_texts(self.tokenizer, [ids])[0]
+        text, calls = text.rpartition(THINK_END)[2].strip(), []
+        with suppress(Exception):  # the parsers raise many kinds of error for malformed text
+            if getattr(self.tokenizer, "response_template", None):
+                message = parse_response(
+                    self.tokenizer, list(ids), list(before), self.offer_tools([], tools)[1]
+                )
+                calls = [call.get("function", call) for call in message.get("tool_calls") or ()]
+                content = message["content"].strip()
+            else:
+                calls, content = find_calls(text) or [], text.partition(CALL_START)[0].strip()
+            json.dumps(calls, ensure_ascii=False).encode()
+            if calls and all(isinstance(call["arguments"], dict) for call in calls):
+                return Turn(
+                    content, [{"name": call["name"], "arguments": call["arguments"]} for call in calls]
+                )
+        is_attempt = calls or self._opening in written.rpartition(THINK_END)[2]
+        return Turn(text, problem="the tool call is malformed" if is_attempt else "")
+
+    @cached_property
+    def _opening(self) -> str:
+        """The first tag of a call, or all of the text before the tool's name."""
+        ids = self.write_turn(Turn("", [{"name": _PROBE, "arguments": {}}]))
+        start = self.tokenizer.decode(ids).rpartition(THINK_END)[2].partition(_PROBE)[0].strip()
+        return str(tag[0] if (tag := _TAG.match(start)) else start or CALL_START)
+
+    def _build_message(self, turn: Turn) -> Message:
+        calls = [{"type": "function", "id": "call00000", "function": call} for call in turn.calls]
+        return {"role": "assistant", "content": turn.text} | ({"tool_calls": calls} if calls else {})
+
+    def _build_results(self, results: Sequence[tuple[str, str]]) -> list[Message]:
+        return [
+            {"role": "tool", "name": name, "tool_call_id": "call00000", "content": text}
+            for name, text in results
+        ]
+
+    def convert_messages(self, messages: Sequence[Message]) -> tuple[list[Message], list[Signature]]:
+        """Return a row's messages with its calls as the template takes them, and the tools of its system text."""
+        system, tools = split_tools(messages[0]["content"]) if messages[0]["role"] == "system" else ("", [])
+        if not tools:
+            return list(messages), []
+        converted, names = [{"role": "system", "content": system}] * bool(system), list[str]()
+        for message in messages[1:]:
+            if message["role"] == "assistant" and (turn := _read_text(message["content"])).calls:
+                names, message = [call["name"] for call in turn.calls], self._build_message(turn)
+            elif message["role"] == "tool":
+                (message,) = self._build_results([(names.pop(0) if names else "tool", message["content"])])
+            converted.append(message)
+        return converted, tools
+
+    def encode_target(self, text: str) -> list[int] | None:
+        """Return the tokens of a row's answer with calls; None if it has none, or the template cannot write them."""
+        with suppress(TemplateError):
+            return self.write_turn(turn) if (turn := _read_text(text)).calls else None
+        return None
+
+    def decode_answer(self, ids: Sequence[int], prompt: Prompt) -> str | None:
+        """Return a completion with calls in the form of the rows' answers; None if it has no call."""
+        length = next((index + 1 for index, token in enumerate(ids) if token in self.end_ids), len(ids))
+        turn = self.read_turn(ids[:length], self._encode(prompt.text), prompt.tools)
+        return f"{turn.text}\n{format_calls(turn.calls)}".strip() if turn.calls else None
+
+    def is_usable(self) -> bool:
+        """Return whether the template shows tools and results, and its own call reads back."""
+        parameters = {
+            "type": "object",
+            "properties": {"value": {"type": "string", "description": "A value."}},
+        }
+        tool = {"name": "sample_tool", "description": "A tool.", "parameters": parameters}
+        turn = Turn("", [{"name": tool["name"], "arguments": {"value": "two words"}}])
+        try:
+            offer = self.tokenizer.apply_chat_template(
+                [_USER], self.offer_tools([], [tool])[1], tokenize=False
+            )
+            result = self.tokenizer.decode(self.encode_results([("sample_tool", "sample result")]))
+            read = self.read_turn(
+                self.write_turn(turn), self._encode(self._render([_USER], is_open=True)), [tool]
+            )
+        except Exception:  # templates raise anything
+            return False
+        return "sample_tool" in offer and "sample result" in result and read.calls == turn.calls
+
+
+@lru_cache(maxsize=4)
+def choose_tool_format(tokenizer: Any, thinking: bool) -> ToolFormat:
+    """Return the native format of a Transformers tokenizer's chat template if it has a usable one, or else ours."""
+    if "tool" in str(tokenizer.chat_template):
+        from trl.chat_template_utils import add_response_schema
+
+        parsing = copy.copy(tokenizer)
+        if not getattr(parsing, "response_template", None):
+            with suppress(ValueError):  # an unknown template
+                add_response_schema(parsing)
+        if (native := NativeFormat(parsing, thinking)).is_usable():
+            return native
+    return ToolFormat(tokenizer, thinking)
+
+
+def _read_text(text: str) -> Turn:
+    """Return the turn of a row's reply, whose calls are written as in `data/tool_calls.py`."""
+    return Turn(text.partition(CALL_START)[0].strip(), find_calls(text) or [] if CALL_START in text else [])
+
+
+def format_call(call: Call) -> str:
+    """Return a call in Python's syntax."""
+    values = {
+        name: json.dumps(value, ensure_ascii=False) if isinstance(value, str) else repr(value)
+        for name, value in call["arguments"].items()
+    }
+    return f"{call['name']}({', '.join(f'{name}={value}' for name, value in values.items())})"
+
+
+def _describe_tool(tool: Signature) -> str:
+    """Return one line with a tool's parameters and descriptions."""
+    parameters: Mapping[str, Any] = tool["parameters"]["properties"]
+    declared = [
+        f"{name}: {_describe_type(schema)}" + " = ..." * (name not in tool["parameters"].get("required", ()))
+        for name, schema in parameters.items()
+    ]
+    notes = [f"{name}: {one['description']}" for name, one in parameters.items() if one.get("description")]
+    return " ".join(f"{tool['name']}({', '.join(declared)}): {tool['description']} {' '.join(notes)}".split())
+
+
+def _describe_type(schema: Mapping[str, Any]) -> str:
+    """Return a JSON schema's choices, or its type by Python's name."""
+    if "enum" in schema:
+        return " | ".join(json.dumps(value, ensure_ascii=False) for value in schema["enum"])
+    kinds = schema.get("type", "any")
+    return " | ".join(_TYPES.get(kind, kind) for kind in ([kinds] if isinstance(kinds, str) else kinds))
+
+
+def _read_call(statement: ast.stmt, tools: Sequence[Signature]) -> Call:
+    """Return the call of a statement whose arguments are literals. Raises ValueError. Nothing is evaluated."""
+    node = statement.value if isinstance(statement, ast.Expr) else None
+    if not isinstance(node, ast.Call) or not isinstance(node.func, ast.Name):
+        raise ValueError("not a call")
+    known: Mapping[str, Any] = next(
+        (tool["parameters"]["properties"] for tool in tools if tool["name"] == node.func.id), {}
+    )
+    names = [*known, *(f"argument_{index + 1}" for index in range(len(known), len(node.args)))]
+    pairs = [*zip(names, node.args, strict=False), *((one.arg, one.value) for one in node.keywords)]
+    if len({name for name, _ in pairs if name}) < len(pairs):
+        raise ValueError("a repeated argument")
+    return {"name": node.func.id, "arguments": {name: ast.literal_eval(value) for name, value in pairs}}

@@ -1,0 +1,212 @@
+"""A skill whose answers are episodes."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property, lru_cache, partial
+from typing import TYPE_CHECKING, Any, ClassVar
+
+import numpy as np
+
+from symphony_fl.data.examples import Example
+from symphony_fl.learning.environments.episode import Episode, Limits, Scenario, Transcript
+from symphony_fl.learning.environments.toolkit import ROUTE, Toolkit, load_toolkit
+from symphony_fl.learning.environments.worker import get_worker
+from symphony_fl.learning.skills.base import SkillError, Task
+from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer
+from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, hash_prompt, read_stamp
+from symphony_fl.learning.skills.reward_functions import check_rewards
+from symphony_fl.sources.environments.tasks import (
+    IDENTITY,
+    KIND_COLUMNS,
+    MESSAGES,
+    generate_rows,
+    list_cells,
+    name_kind,
+    read_rows,
+)
+from symphony_fl.storage.transcripts import parse_transcript
+
+if TYPE_CHECKING:
+    from symphony_fl.learning.prompts.prompt import Prompt
+    from symphony_fl.learning.prompts.task_form import TaskForm
+
+GENERATED = "generated tasks"  # the `path` of a skill without rows
+
+
+@dataclass(frozen=True)
+class EnvironmentSkill(PromptAnswer):
+    """Tasks that a model solves with tools. `RowsOptions` describes the settings. Its levels are `kinds` and a rest."""
+
+    env: str = ""
+    tools: tuple[str, ...] = ()
+    kinds: tuple[str, ...] = ()
+    generated_tasks: int = 0
+    limits: Limits = field(default_factory=Limits)
+    runs_tools: ClassVar[bool] = True
+    fixed_options: ClassVar[tuple[str, ...]] = ("stop",)
+
+    @property
+    def difficulties(self) -> range:
+        return range(1, 2 + len(self.kinds) * self.has_levels)
+
+    @property
+    def path(self) -> str:
+        return super().path or (GENERATED if self.generated_tasks else "")
+
+    @property
+    def has_rewards(self) -> bool:
+        return self.rewards is not None or self.load_toolkit().has_reward
+
+    @property
+    def level_column(self) -> str:  # type: ignore[override]
+        """The first column that tells kinds of task apart."""
+        return next((name for name in KIND_COLUMNS if name in self._rows.examples.column_names), "")
+
+    def load_toolkit(self) -> Toolkit:
+        """Return the environment and the tools. Raises ToolkitError."""
+        return load_toolkit(self.env, self.tools)
+
+    def _read(self, source: RowSource, progress: Progress | None) -> RowSet:
+        toolkit = (
+            self.load_toolkit()
+        )  # before any reward function of the same file, which must share its thread
+        if source.path in ("", GENERATED):
+            return generate_rows(list_cells(toolkit), self.generated_tasks)
+        return read_rows(source, read_stamp(source.path))
+
+    @cached_property
+    def _levels(self) -> np.ndarray:
+        return _assign_levels(self._rows, self.kinds if self.has_levels else ())
+
+    def request(self, text: str) -> Task:
+        """Return the task of a user's input. With several environments, it starts with `NAME:`."""
+        name, _, rest = text.partition(":")
+        route = {ROUTE: name} if name and name in self.load_toolkit().signatures else {}
+        task = super().request(rest.strip() if route else text)
+        columns = route | ({self.prompt: task.prompt} if self.prompt else {})
+        return replace(task, example=Example(0, task.prompt, (), (), columns))
+
+    def chat(self, task: Task) -> list[dict[str, str]]:
+        messages = task.example.columns.get(MESSAGES) if task.example and task.example.number else None
+        return list(messages or super().chat(task))
+
+    def render(self, form: TaskForm, base: Any, task: Task, history: Sequence[tuple[str, str]]) -> Prompt:
+        from symphony_fl.learning.prompts.targets import close_reasoning
+        from symphony_fl.learning.prompts.tool_formats import choose_tool_format
+
+        toolkit, messages = self.load_toolkit(), self.chat(task)
+        tool_format = choose_tool_format(base.transformers_tokenizer(), form.thinking)
+        is_request = task.example is None or not task.example.number
+        row = {"prompt": messages} | _list_columns(task)
+        if is_request and self.generated_tasks:
+            cell = next(
+                (one for one in map(dict, list_cells(toolkit)) if one.get(ROUTE) == row.get(ROUTE)), {}
+            )
+            row = cell | {"seed": 0} | row
+        signatures = toolkit.signatures[toolkit.route(row)]
+
+        def render(opening: str) -> Prompt:
+            """Return the prompt with the text from `reset`, which a request replaces if it is a generated task."""
+            added = "" if is_request and self.generated_tasks else tool_format.escape(opening)
+            opened = [*messages[:-1], messages[-1] | {"content": messages[-1]["content"] + added}]
+            prompt = form.render_messages(
+                base, *tool_format.offer_tools(form.add_context(opened, history), signatures)
+            )
+            return prompt if form.thinking else replace(prompt, text=close_reasoning(prompt.text))
+
+        settings = hash_prompt(task.prompt), lambda opening: render(opening).text, tool_format, self.limits
+        return replace(render(""), scenario=Scenario(self.load_toolkit, row, *settings, is_request))
+
+    def extract_reply(self, completion: str) -> tuple[str, str]:
+        role, text = (parse_transcript(completion) or [("reply", completion)])[-1]
+        return (text, "") if role == "reply" else ("", text)
+
+    def verify(self, task: Task, completion: str) -> float:
+        if self.metric == "reward":
+            return self.score([task], [completion])[1][0]
+        return super().verify(task, self.extract_reply(completion)[0])
+
+    def break_down(self, task: Task, completion: str, score: float) -> dict[str, float]:
+        kind = name_kind(_list_columns(task))
+        return {kind: score} if kind in self.kinds and len(self.kinds) > 1 else {}
+
+    def score(
+        self,
+        tasks: Sequence[Task],
+        texts: Sequence[str],
+        completion_ids: Sequence[list[int]] | None = None,
+        step: int = 0,
+    ) -> tuple[list[float], list[float]]:
+        """Return each episode's reward, the sum of `get_reward` and the reward functions, and its score.
+
+        Without either, the metric on the final reply is the reward. A tool's time-out gives the lowest reward.
+        """
+        if not self.has_rewards:
+            if self.metric == "reward":
+                raise SkillError(
+                    f"rows of {self.name!r}: metric reward needs get_reward() or reward functions"
+                )
+            return super().score(tasks, texts)
+        if not all(isinstance(text, Transcript) for text in texts):
+            raise SkillError(
+                f"rows of {self.name!r}: rewards judge an environment after an episode, not a text"
+            )
+        episodes = [text.episode for text in texts if isinstance(text, Transcript)]
+        judged = [index for index, episode in enumerate(episodes) if episode.ending != "timeout"]
+        low, high = self.reward_range
+        rewards = np.full(len(tasks), low, dtype=float)
+        if judged:
+            rewards[judged] = self._judge([tasks[i] for i in judged], [episodes[i] for i in judged], step)
+        if self.metric != "reward":
+            return rewards.tolist(), list(map(self.verify, tasks, texts))
+        return rewards.tolist(), np.nan_to_num((rewards - low) / (high - low)).clip(0, 1).tolist()
+
+    def _judge(self, tasks: Sequence[Task], episodes: Sequence[Episode], step: int) -> list[float]:
+        """Return the total reward of each episode, or NaN where every source of rewards gave None."""
+        instances, totals = [episode.instance for episode in episodes], [math.nan] * len(tasks)
+        if self.rewards is not None:
+            rows = list(map(_list_columns, tasks))
+            columns = {name: [row.get(name) for row in rows] for row in rows for name in row}
+            call = partial(
+                self.rewards,
+                list(map(self.chat, tasks)),
+                [episode.messages for episode in episodes],
+                [episode.ids for episode in episodes],
+                columns | ({"environments": instances} if self.env else {}),
+                step=step,
+                max_steps=self.max_steps,
+                answers=[task.answer for task in tasks],
+                source=self.name,
+            )
+            totals = get_worker().run(call, None)
+        own = episodes[0].toolkit.collect_rewards(instances, self.limits.tool_seconds)
+        for index, reward in check_rewards(f"{self.env}.get_reward", own, len(own)).items():
+            totals[index] = reward + (0.0 if math.isnan(totals[index]) else totals[index])
+        return totals
+
+
+def _list_columns(task: Task) -> dict[str, Any]:
+    """Return the user's own columns of a task's row."""
+    columns = task.example.columns if task.example else {}
+    return {name: value for name, value in columns.items() if name not in (IDENTITY, MESSAGES)}
+
+
+@lru_cache(maxsize=16)
+def _assign_levels(rows: RowSet, kinds: tuple[str, ...]) -> np.ndarray:
+    """Return each row's level, from 1: the position of its kind, or one more for any other kind."""
+    levels = {kind: level for level, kind in enumerate(kinds, start=1)}
+    return np.array([levels.get(kind, len(kinds) + 1) for kind in list_kinds(rows)])
+
+
+def list_kinds(rows: RowSet) -> list[str]:
+    """Return the kind of each row."""
+    columns = {
+        name: rows.examples.column(name) for name in KIND_COLUMNS if name in rows.examples.column_names
+    }
+    return [
+        name_kind({name: values[index] for name, values in columns.items()})
+        for index in range(len(rows.examples))
+    ]

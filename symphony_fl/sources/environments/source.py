@@ -1,0 +1,244 @@
+"""The kind of source for environments and tools."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from dataclasses import fields as list_fields
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, cast
+
+from symphony_fl.build.components import build_row_skill
+from symphony_fl.build.learners import task_form
+from symphony_fl.build.sources import PlanContext, Report, Source, Values
+from symphony_fl.config.learning import GRPOOptions
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import LocalRecipeError, RecipeError
+from symphony_fl.config.rows import RowsOptions
+from symphony_fl.data.names import list_names
+from symphony_fl.errors import printable
+from symphony_fl.learning.environments.episode import Limits, Transcript, start_episodes
+from symphony_fl.learning.skills.answers import infer_metric
+from symphony_fl.learning.skills.base import SkillError
+from symphony_fl.learning.skills.datasets.row_sets import RowSet
+from symphony_fl.sources.environments.skill import EnvironmentSkill, list_kinds
+from symphony_fl.sources.environments.tasks import IDENTITY, MAX_KINDS
+
+if TYPE_CHECKING:
+    from symphony_fl.learning.selfplay.common_start import Teacher
+    from symphony_fl.training.duration import Costs
+
+EPISODE_TOKENS, THINKING_TOKENS = 512, 512  # the latter per turn
+GENERATED_TASKS = 10_000
+WARM_START_STEPS = 16
+TYPICAL_TOKENS, TYPICAL_STEPS = (
+    70,
+    45,
+)  # of an episode after the warm start, and the decoding steps of a batch
+DENSITY = 0.25
+_LIMITS = tuple(field.name for field in list_fields(Limits))
+
+
+class Environments(Source):
+    """Environments and tools, with or without rows. GRPO learns from the outcomes of whole episodes."""
+
+    name, noun = "environments", "an environment or tools (kind: environments)"
+    own_options = ("env", "tools", "kinds", "generated_tasks", "warm_start", "warm_start_tools", *_LIMITS)
+    unused_options = ("documents", "labels", "stop", "multiline", "unlabelled")
+    exported_options = (
+        *("name", "kind", "metric", "prompt", "template", "layout", "max_new_tokens", "generated_tasks"),
+        *_LIMITS,
+    )
+    load_arguments = ("env", "tools")
+    min_steps = 36
+
+    def detect(self, paths: Sequence[str], options: Values) -> bool:
+        return bool(options.get("env") or options.get("tools"))
+
+    def prepare_options(self, options: Values, earlier: RowsOptions | None) -> Values:
+        if options.get("source") or options.get("files"):
+            return {"layout": "auto"} | options | self.selector
+        if not options.get("env"):
+            raise LocalRecipeError(
+                "--tools: also name the rows with the tasks, or an --env that generates them"
+            )
+        return {"generated_tasks": GENERATED_TASKS} | options | self.selector
+
+    def infer_tasks(self, plan: PlanContext) -> Values:
+        from symphony_fl.learning.prompts.tool_formats import choose_tool_format
+
+        if not plan.chat:
+            raise LocalRecipeError(
+                f"{plan.model.name}: tools need a model with a chat template, such as an instruct one"
+            )
+        thinking = plan.recipe.tasks.thinking
+        skill = cast(EnvironmentSkill, build_row_skill(plan.recipe, plan.recipe.tasks.rows[0]))
+        try:
+            sets = [
+                part.load_rows()
+                for part in replace(skill, metric="reward").list_parts()[: len(skill.files) or 1]
+            ]
+            has_reward = skill.load_toolkit().has_reward
+        except SkillError as error:
+            raise LocalRecipeError(str(error)) from None
+        examples, options = (
+            sets[0].examples,
+            {"max_new_tokens": EPISODE_TOKENS + 3 * THINKING_TOKENS * thinking},
+        )
+        values: Values = options | {"turn_tokens": Limits.turn_tokens + THINKING_TOKENS * thinking}
+        answers = [one.answers for one in examples[:: -(-len(examples) // 500)] if one.answers]
+        if not (has_reward or skill.rewards or answers):
+            raise LocalRecipeError(
+                "nothing judges the episodes; add get_reward(), --reward, or a column of answers"
+            )
+        values["metric"] = plan.given.get("metric") or (
+            "reward" if has_reward or not answers else infer_metric(answers)
+        )
+        if values["metric"] != "reward":
+            values["answer"] = examples.answer_column
+        if examples.prompt_column != IDENTITY and not (examples.conversational or examples.template):
+            values["prompt"] = examples.prompt_column
+        if plan.given.get("levels") != "none":
+            values["kinds"] = _choose_kinds(sets)
+        if not (
+            thinking
+            or choose_tool_format(plan.model.tokenizer, thinking).is_native
+            or plan.recipe.adapter.start
+        ):
+            values["warm_start"] = WARM_START_STEPS
+        if plan.on_devices and plan.given.get("warm_start", values.get("warm_start")):
+            values["warm_start_tools"] = (
+                "invented"  # all devices need the same start, and their tools are private
+            )
+        return {"rows": [values | plan.given]}
+
+    def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
+        schedule = "constant" if plan.recipe.open_ended else "linear"
+        learner = {
+            "steps": 2,
+            "prompts": 3,
+            "learning_rate": 1e-3,
+            "temperature": 1.0,
+            "scale_rewards": "group",
+        }
+        learner |= {"supervised": 0, "kl": 0.0, "kl_correction": False, "kl_reference": "base"}
+        learner |= {"samples": 8, "normalization": "token", "truncation_penalty": 0.2, "schedule": schedule}
+        values: Values = {"learner": learner, "tasks": {"order": "random"}}
+        if general["exchange"]["selection"]["name"] == "topk":
+            values["exchange"] = {"selection": {"name": "topk", "density": DENSITY}}
+        return values
+
+    def describe(self, plan: PlanContext, recipe: Recipe) -> list[str]:
+        from symphony_fl.learning.prompts.tool_formats import choose_tool_format
+
+        rows = recipe.tasks.rows[0]
+        toolkit = cast(EnvironmentSkill, build_row_skill(recipe, rows)).load_toolkit()
+        names = list(dict.fromkeys(tool["name"] for tools in toolkit.signatures.values() for tool in tools))
+        is_native = choose_tool_format(plan.model.tokenizer, recipe.tasks.thinking).is_native
+        lines = {
+            "tools": f"{list_names(names)}, "
+            + ("in the model's own format" if is_native else "called as name(key=value)"),
+            "kinds": list_names(rows.kinds) + "; these names are sent to the devices" * plan.on_devices
+            if rows.kinds
+            else "",
+            "episode": f"up to {rows.max_turns} turns of {rows.turn_tokens} tokens; a result may have "
+            f"{rows.observation_tokens} tokens and take {rows.tool_seconds:g} s",
+            "warm start": f"{rows.warm_start} steps on made-up episodes with {rows.warm_start_tools} tools"
+            * bool(rows.warm_start),
+        }
+        return [f"{name:<10} {printable(text, 400)}" for name, text in lines.items() if text]
+
+    def list_constraints(self, rows: RowsOptions) -> Iterable[tuple[str, object, str]]:
+        yield "kind", rows.env or rows.tools, "needs tasks.rows.env or tasks.rows.tools"
+        yield "generated_tasks", rows.env and not (rows.source or rows.files), "needs an env, and no rows"
+        yield (
+            "kinds",
+            len(set(rows.kinds)) == len(rows.kinds) <= MAX_KINDS,
+            f"must be at most {MAX_KINDS} distinct names",
+        )
+        yield "kinds", rows.levels == "auto", "needs levels auto"
+        yield "warm_start_tools", rows.warm_start, "needs warm_start above 0"
+
+    def check_recipe(self, recipe: Recipe) -> None:
+        for key, is_valid, fix in (
+            ("learner", isinstance(recipe.learner, GRPOOptions), "must be 'grpo'"),
+            ("learner.supervised", not getattr(recipe.learner, "supervised", 0), "must be 0"),
+            ("strategy", recipe.strategy.name != "centralized", "cannot be 'centralized'"),
+            ("selfplay", recipe.selfplay.name == "none", "must be 'none'"),
+            ("feedback", recipe.feedback.name == "none", "must be 'none'"),
+            ("tasks.prompt", recipe.tasks.prompt == "chat", "must be 'chat'"),
+            (
+                "tasks.skills",
+                len(recipe.tasks.skills) == 1,
+                "must have one skill; a dict in --env can hold several",
+            ),
+            (
+                "tasks.rows.warm_start",
+                not (recipe.adapter.start and recipe.tasks.rows[0].warm_start),
+                "must be 0 after --from",
+            ),
+        ):
+            if not is_valid:
+                raise RecipeError(f"{key}: for an environment or tools, it {fix}")
+
+    def check_data(self, recipe: Recipe, rows: RowsOptions, skill: EnvironmentSkill, report: Report) -> None:
+        """Judge an episode without calls of each kind, so that faults of `reset` and the rewards show early."""
+        from symphony_fl.learning.model.text_model import load_text_model
+        from symphony_fl.learning.prompts.tool_formats import Turn
+
+        model, form = load_text_model(recipe.model.name, recipe.model.revision), task_form(recipe)
+        for part in skill.list_parts()[: len(skill.files) or 1]:
+            firsts = {kind: index for index, kind in reversed(list(enumerate(list_kinds(part.load_rows()))))}
+            tasks = [part.get_task(index) for index in sorted(firsts.values())[:MAX_KINDS]]
+            episodes = start_episodes([form.prompt(model, task) for task in tasks])
+            for episode in episodes:
+                ids = episode.scenario.format.write_turn(Turn("Done."))
+                episode.add_turn(ids, [0.0] * len(ids))
+                if not (
+                    episode.opening.strip() or any(one["content"].strip() for one in part.chat(tasks[0]))
+                ):
+                    fix = "return its text from reset, or name the rows' input column with --prompt"
+                    raise SkillError(f"{part.path}: the tasks have no prompt; {fix}")
+            scores = part.score(tasks, list(map(Transcript.of, episodes)))[1]
+            if solved := sum(score == 1 for score in scores):
+                report(
+                    f"warning: {part.path}: {solved} of {len(tasks)} tried tasks get the full reward without any call"
+                )
+
+    def build_skill(self, recipe: Recipe, rows: RowsOptions, **fields: Any) -> EnvironmentSkill:
+        return EnvironmentSkill(
+            env=rows.env,
+            tools=tuple(rows.tools),
+            kinds=tuple(rows.kinds),
+            generated_tasks=rows.generated_tasks,
+            limits=Limits(**rows.model_dump(include=set(_LIMITS))),
+            **fields,
+        )
+
+    def build_warm_start(self, recipe: Recipe) -> Teacher | None:
+        from symphony_fl.sources.environments.warm_start import RATE, WarmStart
+        from symphony_fl.training.scaling import choose_scale
+
+        if not (rows := recipe.tasks.rows[0]).warm_start:
+            return None
+        skill = cast(EnvironmentSkill, build_row_skill(recipe, rows))
+        toolsets = list(skill.load_toolkit().signatures.values()) if rows.warm_start_tools == "own" else []
+        return WarmStart(toolsets, rows.warm_start, recipe.seed, RATE * choose_scale(recipe).rate_factor)
+
+    def adjust_costs(self, recipe: Recipe, costs: Costs) -> Costs:
+        thoughts = recipe.tasks.thinking * THINKING_TOKENS
+        return costs._replace(completion=TYPICAL_TOKENS + thoughts, longest=TYPICAL_STEPS + 2 * thoughts)
+
+    def estimate_proposer(self, recipe: Recipe, costs: Costs) -> tuple[float, float]:
+        from symphony_fl.sources.environments.warm_start import BATCH
+
+        return recipe.tasks.rows[0].warm_start * costs.train(BATCH), 0.0
+
+
+ENVIRONMENTS = Environments()
+
+
+def _choose_kinds(sets: Sequence[RowSet]) -> list[str]:
+    """Return the kinds of task in the rows; none if they are too many to be kinds, or only one."""
+    kinds = Counter(kind for rows in sets for kind in list_kinds(rows) if kind)
+    return sorted(kinds) if 1 < len(kinds) <= MAX_KINDS else []

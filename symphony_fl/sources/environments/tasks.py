@@ -1,0 +1,117 @@
+"""The tasks of an environment as rows.
+
+A task is identified by its prompt. Rows without a prompt, or with mostly the same one, differ only through `reset`.
+They are identified by their place in the file, and their messages move to the column `MESSAGES`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from functools import lru_cache, partial
+from itertools import cycle, islice
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from symphony_fl.data.columns import PROMPT_NAMES
+from symphony_fl.data.examples import Examples, load_examples
+from symphony_fl.data.names import select_names
+from symphony_fl.data.tables import Table, read_table
+from symphony_fl.data.values import is_conversation
+from symphony_fl.learning.environments.toolkit import ROUTE, Toolkit, ToolkitError
+from symphony_fl.learning.skills.answers import check_answer
+from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, Stamp
+
+IDENTITY, MESSAGES = "_task", "_messages"
+KIND_COLUMNS = (ROUTE, "kind", "level")
+MAX_KINDS = 64
+
+Cell = tuple[tuple[str, Any], ...]
+"""The values of some of `KIND_COLUMNS`."""
+
+
+def name_kind(row: Mapping[str, Any]) -> str:
+    """Return a row's kind of task, such as "refund/2"; empty if it has none of `KIND_COLUMNS`."""
+    return "/".join(str(row[name]) for name in KIND_COLUMNS if row.get(name) is not None)
+
+
+def list_cells(toolkit: Toolkit) -> tuple[Cell, ...]:
+    """Return the combinations of environment, `kinds` and `levels` that a toolkit declares. Raises ToolkitError."""
+    cells: list[Cell] = []
+    for name, instance in toolkit.samples.items():
+        kinds, levels = getattr(instance, "kinds", [None]), getattr(instance, "levels", [None])
+        levels = range(1, levels + 1) if isinstance(levels, int) else levels
+        for key, values in (("kinds", kinds), ("levels", levels)):
+            is_list = isinstance(values, list | tuple | range) and 0 < len(values) <= MAX_KINDS
+            if not is_list or not all(isinstance(value, str | int | None) for value in values):
+                raise ToolkitError(f"--env {toolkit.env}: {key} must list 1 to {MAX_KINDS} names or integers")
+        cells += [
+            tuple(
+                pair
+                for pair in zip(KIND_COLUMNS, (name or None, kind, level), strict=True)
+                if pair[1] is not None
+            )
+            for kind in kinds
+            for level in levels
+        ]
+    return tuple(cells)
+
+
+@lru_cache(maxsize=4)
+def generate_rows(cells: tuple[Cell, ...], count: int) -> RowSet:
+    """Return `count` rows that take the cells in turn, each with its own `seed`."""
+    rows = (dict(cell, seed=seed) for seed, cell in enumerate(islice(cycle(cells), count)))
+    return RowSet(_identify("generated", ((row["seed"] + 1, row) for row in rows), ""))
+
+
+@lru_cache(maxsize=16)
+def read_rows(source: RowSource, stamp: Stamp) -> RowSet:
+    """Read rows once per version of their file. Only a column with a usual name becomes the prompt unasked."""
+    table = read_table(source.path, split=source.split, config=source.config)
+    needs_answers = source.metric != "reward"
+    has_prompt = source.prompt or source.template or select_names(table.column_names, *PROMPT_NAMES)
+    if not (has_prompt or (len(table) and any(map(is_conversation, table[0].values())))):
+        return RowSet(_identify(table.source, zip(table.numbers, table, strict=True), source.answer))
+    examples = load_examples(
+        table,
+        prompt=source.prompt,
+        answer=source.answer,
+        template=source.template,
+        require_answer=needs_answers,
+        deduplicate=False,
+        use_layout=source.layout == "auto",
+        every_reply=False,
+        check_answer=partial(check_answer, source.metric) if needs_answers else None,
+        check_roles=source.check_roles,
+    )
+    if 2 * len(np.unique(examples.hashes)) <= len(examples):
+        rows = (
+            (
+                one.number,
+                one.columns | {MESSAGES: list(one.messages) or [{"role": "user", "content": one.prompt}]},
+            )
+            for one in examples
+        )
+        skipped, examples = examples.skipped, _identify(table.source, rows, examples.answer_column)
+        examples.skipped = skipped
+    elif source.deduplicate:
+        examples.drop_duplicates()
+    examples.unused_columns = []  # `reset` and the rewards may read them all
+    return RowSet(examples)
+
+
+def _identify(source: str, rows: Iterable[tuple[int, dict[str, Any]]], answer: str) -> Examples:
+    """Return numbered rows as examples whose prompts only name them."""
+    table, blank = Table(source), [{"role": "user", "content": ""}]
+    table.extend(
+        (
+            number,
+            {MESSAGES: blank} | row | {IDENTITY: f"{name_kind(row)} ({Path(source).name}, {number})".strip()},
+        )
+        for number, row in rows
+    )
+    options = {"require_answer": False, "deduplicate": False, "use_layout": False, "compare_labels": False}
+    examples = load_examples(table, prompt=IDENTITY, answer=answer, **options)  # type: ignore[arg-type]
+    examples.unused_columns = []
+    return examples
