@@ -273,7 +273,7 @@ def test_every_room_is_introduced_by_its_docstring(folder: str) -> None:
     ("package", "owners"),
     [
         ("omegaconf", {"recipe.py"}),
-        ("mlflow", {"mlflow_store.py", "mlflow_runs.py", "mlflow_model.py", "pyfunc.py"}),
+        ("mlflow", {"mlflow_store.py", "mlflow_runs.py", "mlflow_model.py", "mlflow_traces.py", "pyfunc.py"}),
         ("wandb", {"wandb_store.py"}),
         ("iroh", {"endpoint.py"}),
     ],

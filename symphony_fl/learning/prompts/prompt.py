@@ -11,7 +11,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from symphony_fl.learning.environments.episode import Scenario
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import ProposingSkill, Stop, Vote
 
@@ -30,7 +29,7 @@ class Prompt:
     thinks: bool = False
     prefill: str = ""
     vote: Vote | None = field(default=None, compare=False)  # applies to answers, not to training samples
-    scenario: Scenario | None = field(default=None, compare=False)  # its completion is then a whole episode
+    scenario: Any = field(default=None, compare=False)  # a `Scenario`; its completion is a whole episode
     tools: Sequence[dict[str, Any]] = field(default=(), compare=False)  # of a row, offered in `tool_format`
     tool_format: Any = field(default=None, compare=False)  # a `NativeFormat`
 

@@ -11,7 +11,7 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, cast
 from weakref import WeakKeyDictionary
 
 from jinja2 import TemplateError
@@ -67,7 +67,7 @@ class TaskForm:
         """
         skill = get_skill(task.skill)
         if isinstance(skill, PromptAnswer) and (rendered := skill.render(self, base, task, history)):
-            return rendered
+            return cast(Prompt, rendered)
         vote = skill.build_vote(task) if isinstance(skill, PromptAnswer) else None
         if not self.chat:
             *earlier, last = (

@@ -59,7 +59,7 @@ def play(build_model, tmp_path):
     [
         "SmolLM2",
         "wide",
-        *(pytest.param(one, marks=pytest.mark.integration) for one in ("Qwen3", "Gemma-3-1B", "LFM2")),
+        *(pytest.param(one, marks=pytest.mark.slow) for one in ("Qwen3", "Gemma-3-1B", "LFM2")),
     ],
 )
 def test_sampling_over_turns_gives_the_probabilities_of_whole_rows(play, family):

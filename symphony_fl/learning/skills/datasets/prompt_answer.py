@@ -16,7 +16,7 @@ from dataclasses import KW_ONLY, dataclass, field, replace
 from functools import cached_property, partial
 from itertools import zip_longest
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, Self
+from typing import Any, ClassVar, NamedTuple, Self
 
 import numpy as np
 
@@ -40,10 +40,6 @@ from symphony_fl.learning.skills.datasets.row_sets import (
 from symphony_fl.learning.skills.datasets.unlabelled import Unlabelled, load_unlabelled, split_unlabelled
 from symphony_fl.learning.skills.questions import ONE_LINE
 from symphony_fl.learning.skills.reward_functions import RewardFunctions
-
-if TYPE_CHECKING:
-    from symphony_fl.learning.prompts.prompt import Prompt
-    from symphony_fl.learning.prompts.task_form import TaskForm
 
 Progress = Callable[[str], None]
 
@@ -350,10 +346,8 @@ class PromptAnswer:
         """
         return question, ""
 
-    def render(
-        self, form: TaskForm, base: Any, task: Task, history: Sequence[tuple[str, str]]
-    ) -> Prompt | None:
-        """Return a task's prompt if the skill renders it itself; None for the usual prompt of `chat`."""
+    def render(self, form: Any, base: Any, task: Task, history: Sequence[tuple[str, str]]) -> Any:
+        """Return a task's `Prompt` if the skill renders it itself; None for the usual prompt of `chat`."""
         return None
 
     def extract_reply(self, completion: str) -> tuple[str, str]:
