@@ -5,21 +5,21 @@
 
 Each round, every agent i
 
-    starts from   S_i      = theta_0 + eta * (sum of all updates it has, its own included) / N
-    learns        theta_i  = GRPO(S_i) on its own skills only                               (eq. 7 of the paper)
-    owes          o_i      = (theta_i - S_i) + residual_i
-    sends         q_i      = the 5 % largest entries of o_i, one bit each, to its neighbours        (eq. 3)
-    keeps         residual_i = o_i - q_i                                                    (error feedback)
-    passes on     updates that were new to it, so that each travels once around the ring
-    merges        what arrived, by adding it to its sum                                             (eq. 4)
+    starts from   S_i        = theta_0 + eta * (sum of all known updates) / N
+    trains        theta_i    = GRPO(S_i), on its own skills only                       (eq. 7 of the paper)
+    accumulates   o_i        = (theta_i - S_i) + residual_i
+    sends         q_i        = the largest 5 % of o_i, one bit each                    (eq. 3)
+    stores        residual_i = o_i - q_i                                               (error feedback)
+    forwards      new updates, so that each travels once around the ring
+    merges        the received updates into its sum                                    (eq. 4)
 
-Updates are summed as whole numbers on a grid of 2^-40. Agents with the same updates therefore hold the same S to the
-last bit, in whatever order the updates came.
+Updates are summed as integers in units of 2^-40, so agents with the same updates hold a bit-identical S whatever
+the order of arrival.
 
-The package adds what a network needs: signatures, encryption, a home on disk, other rules, graphs and models. The
-adapters of both are equal, bit for bit; tests/examples/test_gossip_loop.py compares their digests.
+The package adds signatures, encryption, persistent state, and other rules, graphs and models. Both give bit-identical
+adapters; tests/examples/test_gossip_loop.py compares their digests.
 
-Shapes: P entries of the flat adapter, k entries sent, N agents.
+Shapes: P parameters of the flat adapter, k parameters sent, N agents.
 """
 
 from __future__ import annotations
@@ -59,14 +59,14 @@ class Config:
     steps: int = 8  # GRPO steps per round
     prompts: int = 16
     samples: int = 8  # completions per prompt
-    density: float = 0.05  # share of the entries that travels
+    density: float = 0.05  # fraction of the parameters that is sent
     eta: float = 1.5  # outer step size
     held_out: int = 30  # tasks per skill
     evaluate_every: int = 3
 
 
 class Update(NamedTuple):
-    """What travels. `hops` and `direction` say how far it still goes around the ring, and which way."""
+    """A compressed update, with its direction around the ring and its remaining hops."""
 
     sender: int
     round: int
@@ -78,18 +78,18 @@ class Update(NamedTuple):
 
 @dataclass
 class Agent:
-    """One agent: what it learns with, and its state of the exchange."""
+    """An agent's learner and exchange state."""
 
     number: int
     learner: GRPO
-    total: np.ndarray  # int64 [P], on the grid: the sum of all updates it has
-    residual: np.ndarray  # int64 [P], on the grid: what it has learnt and not sent yet
+    total: np.ndarray  # int64 [P], fixed point: the sum of all known updates
+    residual: np.ndarray  # int64 [P], fixed point: the changes not yet sent
     seen: set[tuple[int, int]] = field(default_factory=set)  # (sender, round) of the updates in `total`
-    relay: list[Update] = field(default_factory=list)  # to be passed on in the next round
+    relay: list[Update] = field(default_factory=list)  # to forward in the next round
 
 
 def make_agent(number: int, policy: Policy, config: Config) -> Agent:
-    """Skills are dealt out like cards: with four agents, agent 0 gets reverse, swap and add."""
+    """Create an agent. Skills are assigned in turn: of four agents, agent 0 gets reverse, swap and add."""
     skills = SKILLS[number :: config.agents]
     seed = int(np.random.SeedSequence([config.seed, number]).generate_state(1)[0])
     settings = GRPOSettings(config.prompts, config.samples, learning_rate=3e-3, max_new_tokens=16)
@@ -99,34 +99,34 @@ def make_agent(number: int, policy: Policy, config: Config) -> Agent:
 
 
 def shared_state(agent: Agent, initial: np.ndarray, config: Config) -> np.ndarray:
-    """S, float32 [P]: the adapter that all agents with the same updates rebuild."""
+    """Return S, float32 [P], which is equal for all agents with the same updates."""
     change = agent.total.astype(np.float64) / config.agents * (UNIT * config.eta)
     return (initial.astype(np.float64) + change).astype(np.float32)
 
 
 def learn(agent: Agent, policy: Policy, initial: np.ndarray, round: int, config: Config) -> list[Update]:
-    """One round of local learning; the agent's own update, once for each direction of the ring."""
+    """Train for one round, and return the agent's update for each direction of the ring."""
     start = shared_state(agent, initial, config)
     policy.set(start)  # one model in memory: the agents' adapters take turns in it
     agent.learner.improve(round, config.steps)
-    agent.residual += to_grid(policy.get().astype(np.float64) - start)  # now all that the agent owes
+    agent.residual += to_grid(policy.get().astype(np.float64) - start)  # o_i
 
-    owed = from_grid(agent.residual)
-    indices = largest(owed, count_of(config.density, owed.size))  # int64 [k]
-    coded = CODEC.encode(owed[indices])
-    sent = to_grid(CODEC.decode(coded, indices.size))  # what the others will read, coding errors included
+    unsent = from_grid(agent.residual)
+    indices = largest(unsent, count_of(config.density, unsent.size))  # int64 [k]
+    coded = CODEC.encode(unsent[indices])
+    sent = to_grid(CODEC.decode(coded, indices.size))  # as the receivers decode it
     agent.residual[indices] -= sent
     agent.total[indices] += sent
     agent.seen.add((agent.number, round))
 
     # Half of the others are reached clockwise, the other half counter-clockwise: each gets the update once.
     ways = ((+1, config.agents // 2), (-1, (config.agents - 1) // 2))
-    packed = encode_indices(indices, owed.size)
+    packed = encode_indices(indices, unsent.size)
     return [Update(agent.number, round, packed, coded, way, hops) for way, hops in ways if hops]
 
 
 def receive(agent: Agent, update: Update, config: Config) -> None:
-    """Merge an update that is new, and keep it to be passed on."""
+    """Merge a new update, and queue it for forwarding."""
     if (update.sender, update.round) in agent.seen:
         return
     agent.seen.add((update.sender, update.round))
@@ -138,20 +138,20 @@ def receive(agent: Agent, update: Update, config: Config) -> None:
 
 
 def accuracies(agents: Sequence[Agent], policy: Policy, initial: np.ndarray, config: Config) -> list[float]:
-    """Of each agent on held-out tasks of all skills, its own or not: the share of right greedy answers."""
+    """Return each agent's greedy accuracy on held-out tasks of all skills."""
     tasks = held_out(SKILLS, config.held_out, seed=1234)
-    found = []
+    means = []
     for agent in agents:
         policy.set(shared_state(agent, initial, config))
         rewards = greedy_rewards(
             policy.forward(train=False), policy.base.tokenizer, tasks, max_new_tokens=16, batch_size=256
         )
-        found.append(sum(rewards) / len(rewards))
-    return found
+        means.append(sum(rewards) / len(rewards))
+    return means
 
 
 def run(config: Config) -> tuple[list[float], list[str]]:
-    """All rounds. Returns every agent's accuracy and the digest of its adapter at the end."""
+    """Run all rounds, and return each agent's final accuracy and adapter digest."""
     torch.set_num_threads(1)
     policy = Policy(load_base("tiny"), rank=8, alpha=16.0)
     initial = policy.initial(config.seed)  # theta_0, the same on every agent
@@ -177,15 +177,15 @@ def run(config: Config) -> tuple[list[float], list[str]]:
 
 
 def main() -> None:
-    """Every field of `Config` is an option of the command line."""
+    """Run with the fields of `Config` as command-line options."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
     for option in fields(Config):
         parser.add_argument(
             f"--{option.name.replace('_', '-')}", type=type(option.default), default=option.default
         )
     accuracy, digests = run(Config(**vars(parser.parse_args())))
-    for number, (found, name) in enumerate(zip(accuracy, digests, strict=True)):
-        print(f"agent {number}: accuracy {found:.3f}, adapter {name}")
+    for number, (score, name) in enumerate(zip(accuracy, digests, strict=True)):
+        print(f"agent {number}: accuracy {score:.3f}, adapter {name}")
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""An exchange rule: averaging in which no entry moves by more than a bound in one round.
+"""An exchange rule: averaging in which no parameter moves by more than a bound in one round.
 
 symphony run gossip plugins=[examples/plugins/bounded.py] exchange.rule=bounded exchange.rule.most=0.01 --in-process
 """
@@ -14,14 +14,14 @@ from symphony_fl.exchange.rules.rule import Received
 
 
 class BoundedOptions(sf.ComponentOptions):
-    """Averaging of values, each entry by a bounded step."""
+    """Averaging with a bounded step per parameter."""
 
     name: Literal["bounded"] = "bounded"
-    most: float = sf.option(0.01, "largest change of an entry in one round", above=0)
+    most: float = sf.option(0.01, "largest change of a parameter in one round", above=0)
 
 
 class Bounded(Average):
-    """`average`, whose move is clipped entry by entry."""
+    """The `average` rule with an element-wise clipped step."""
 
     def __init__(self, size: int, most: float) -> None:
         super().__init__(size)

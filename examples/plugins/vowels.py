@@ -1,4 +1,4 @@
-"""A skill: how many vowels has a word?
+"""A skill: counting the vowels of a word.
 
 symphony run given_tasks plugins=[examples/plugins/vowels.py] tasks.skills=[reverse,vowels] --in-process
 """
@@ -7,7 +7,7 @@ import numpy as np
 
 import symphony_fl as sf
 
-LETTERS = "abcdefghijklmnopqrst"  # what the embedded model can read, beside digits, + - = and names of skills
+LETTERS = "abcdefghijklmnopqrst"  # the toy model's letters
 
 
 class Vowels:
@@ -16,7 +16,7 @@ class Vowels:
     name = "vowels"
     difficulties = range(1, 6)
     max_new_tokens = 3  # a digit, and the end
-    stop = ("\n",)  # other models than the embedded one end an answer with its line
+    stop = ("\n",)  # pretrained models end an answer with its line
 
     def generate(self, rng: np.random.Generator, difficulty: int | None = None) -> sf.Task:
         level = int(rng.integers(1, 6)) if difficulty is None else difficulty

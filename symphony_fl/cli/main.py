@@ -68,8 +68,8 @@ REFUSALS = {
 """Validation errors, listed by name because importing them all would take longer than the validation."""
 NAMED_WRONGLY = (FileNotFoundError, FileExistsError, IsADirectoryError, NotADirectoryError, PermissionError)
 PANELS = {
+    "Start here": (train.train, adapters.eval_, predict.predict, adapters.chat, adapters.export, devices.up),
     "Runs": (
-        train.train,
         runs.run,
         runs.resume,
         runs.stop,
@@ -87,11 +87,9 @@ PANELS = {
         results.timing,
         results.replay,
     ),
-    "Agents": (adapters.chat, adapters.eval_, predict.predict, adapters.export),
     "Devices": (
         devices.network,
         members.invite,
-        devices.up,
         members.start,
         members.devices,
         members.revoke,

@@ -26,6 +26,13 @@ PURPOSES = {
     "Requests and feedback": "society feedback reward_model",
 }
 """The bundled recipes by purpose."""
+_CORRECTIONS = {
+    "people's taste": "simulated raters' preferences",
+    " from preferences (DPO)": " (DPO)",
+    "The default job": "given_tasks",
+    "shipped rows": "bundled, model-written rows",
+}
+"""Replacements in the displayed descriptions. The stored ones are part of the recipes' digests."""
 
 
 def recipes(
@@ -52,11 +59,18 @@ def recipes(
     grouped = {purpose: text.split() for purpose, text in PURPOSES.items()}
     grouped["Other"] = [name for name in names if not any(name in group for group in grouped.values())]
     for purpose, group in grouped.items():
-        lines = [f"{name:24} {load_recipe(name).description}" for name in group]
+        lines = [f"{name:24} {_describe(load_recipe(name).description)}" for name in group]
         if lines:
             print(f"{purpose}:", *lines, sep="\n", end="\n\n")
     print("For your own model and data, use: symphony train")
     return 0
+
+
+def _describe(description: str) -> str:
+    """Return a bundled recipe's description with `_CORRECTIONS`."""
+    for stored, shown in _CORRECTIONS.items():
+        description = description.replace(stored, shown)
+    return description
 
 
 def options(
