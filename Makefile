@@ -11,7 +11,7 @@ export OMP_NUM_THREADS := 1
 # Set in many containers. A run and the tests start many processes, and each would compile all it imports.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: install run demo test test-integration test-slow test-all lint docs dashboard interpreters constraints audit clean
+.PHONY: install run demo test test-integration test-slow test-all lint docs scorecard dashboard interpreters constraints audit clean
 
 run: $(RUNTIME)  ## train four agents with the default recipe
 	$(BIN)/symphony run default
@@ -45,6 +45,9 @@ lint: $(READY)
 docs: $(VENV)/.extra-docs  ## build the documentation site in build/site
 	$(BIN)/python scripts/write_docs.py
 	$(BIN)/mkdocs build --strict
+
+scorecard: $(RUNTIME)  ## run the jobs of docs/scorecard.md that have no record; DATA=FOLDER holds their datasets
+	$(BIN)/python -m scripts.scorecard $(DATA)
 
 dashboard: $(RUNTIME)  ## open the MLflow UI
 	$(BIN)/symphony dashboard

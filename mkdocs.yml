@@ -46,6 +46,7 @@ nav:
       - Options: options.md
       - Bids and ledgers: society.md
       - Security: security.md
+  - Scorecard: scorecard.md
   - Results: results.md
   - Develop:
       - Architecture: architecture.md

@@ -1,0 +1,222 @@
+"""Run the scorecard's jobs on the defaults of `symphony train`, and write docs/scorecard.md.
+
+    python -m scripts.scorecard DATA [JOB...] [--arm NAME...] [--seed N...]
+
+DATA holds a folder per public dataset; docs/scorecard.md lists them. Results are kept in docs/scorecard.json, and a
+recorded run is not repeated. An interrupted one resumes from `--work`. Without a job, all run.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import subprocess
+import sys
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from statistics import fmean
+from typing import Any
+
+import numpy as np
+
+import symphony_fl as sf
+from scripts.measure.paired import describe_difference
+from symphony_fl.config.options import Recipe
+from symphony_fl.identity.endorsements import wilson_interval
+from symphony_fl.learning.model.free_memory import count_cores
+from symphony_fl.metrics.history import History
+from symphony_fl.storage.folders import made, write_atomically
+from symphony_fl.storage.versions import read_result
+
+ROOT = Path(__file__).resolve().parents[1]
+RECORDS, PAGE = ROOT / "docs/scorecard.json", ROOT / "docs/scorecard.md"
+MODEL, DEFAULTS = "HuggingFaceTB/SmolLM2-135M-Instruct", "defaults"
+SPIDER_DATABASES = ("concert_singer", "dog_kennels", "pets_1", "tvshow")
+_SECTIONS = {"adapter", "learner", "exchange", "topology", "curriculum", "selfplay", "reward"}
+_ROW_SETTINGS = {
+    "grammar",
+    "candidates",
+    "linking",
+    "warm_start",
+    "max_turns",
+    "turn_tokens",
+    "observation_tokens",
+}
+
+Record = dict[str, Any]
+
+
+@dataclass(frozen=True)
+class Job:
+    """A task, the function that writes its files and returns the arguments of `sf.train`, and its controls."""
+
+    title: str
+    data: str
+    prepare: Callable[[Path, Path], dict[str, Any]]
+    arms: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+
+
+def prepare_assistant(data: Path, work: Path) -> dict[str, Any]:
+    """Convert SNIPS to requests for four apps."""
+    script = ROOT / "scripts/convert_assistant.py"
+    subprocess.run([sys.executable, script, data / "snips"], cwd=work, check=True)
+    files = [work / f"assistant_{agent}.jsonl" for agent in range(4)]
+    return {"data": files, "test": work / "assistant_test.jsonl", "env": f"{script}:APPS"}
+
+
+def prepare_spider(data: Path, work: Path) -> dict[str, Any]:
+    """Select the four databases and their questions, from Spider as published or from `test.jsonl` and `databases/`."""
+    folder = data / "spider"
+    if (test := folder / "test.jsonl").is_file():
+        return {"data": [folder / "databases" / f"{name}.sqlite" for name in SPIDER_DATABASES], "test": test}
+    files = {name: folder / "database" / name / f"{name}.sqlite" for name in SPIDER_DATABASES}
+    rows = [
+        {"question": row["question"], "sql": row["query"], "database": str(files[row["db_id"]])}
+        for row in json.loads((folder / "dev.json").read_bytes())
+        if row["db_id"] in files
+    ]
+    (test := work / "spider.jsonl").write_text(
+        "".join(f"{json.dumps(row)}\n" for row in rows), encoding="utf-8"
+    )
+    return {"data": list(files.values()), "test": test}
+
+
+JOBS = {
+    "spider": Job(
+        "Questions about several tables", "`spider/`: Spider 1.0 (Yu et al., 2018)", prepare_spider
+    ),
+    "assistant": Job(
+        "Requests that need two tools",
+        "`snips/`: the 2017-06-custom-intent-engines folder of sonos/nlu-benchmark (Coucke et al., 2018)",
+        prepare_assistant,
+        {"isolated": ("strategy=isolated",), "local reward": ("reward=local",)},
+    ),
+}
+
+
+def select_settings(recipe: Recipe) -> dict[str, Any]:
+    """Return the settings of a recipe that depend on neither the size of the data nor the machine."""
+    rows = recipe.tasks.rows[0].model_dump(include=_ROW_SETTINGS)
+    return recipe.model_dump(include=_SECTIONS, mode="json") | {"rows": rows}
+
+
+def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: list[Record]) -> Record:
+    """Train or resume one run through Flower, and return its record. A control gets the defaults' rounds."""
+    folder, job = work / name / f"{arm}-{seed}".replace(" ", "-"), JOBS[name]
+    if not (folder / "recipe.json").exists():
+        overrides = []
+        if arm != DEFAULTS:
+            rounds = next(
+                (one["rounds"] for one in records if (one["job"], one["arm"]) == (name, DEFAULTS)), 0
+            )
+            if not rounds:
+                sys.exit(f"{name}: run the arm {DEFAULTS!r} before {arm!r}")
+            overrides = [*job.arms[arm], f"rounds={rounds}"]
+        sf.train(
+            model=MODEL, overrides=overrides, seed=seed, folder=folder, **job.prepare(data, made(work / name))
+        )
+    elif not (folder / "result.json").exists() or read_result(folder)["status"] != "completed":
+        sf.resume(folder)
+    result, recipe = read_result(folder), sf.load_recipe(str(folder / "recipe.json"))
+    events = sorted(
+        History(folder / "history.jsonl").events("evaluate"), key=lambda one: (one.round, one.agent)
+    )
+    commit = subprocess.run(
+        ["git", "describe", "--always", "--dirty"], cwd=ROOT, capture_output=True, text=True
+    )
+    return {
+        "job": name,
+        "arm": arm,
+        "seed": seed,
+        "commit": commit.stdout.strip() or sf.__version__,
+        "rounds": recipe.rounds,
+        "minutes": round(result["seconds"] / 60, 1),
+        "cores": count_cores(),
+        "bytes": round(result["bytes_sent_per_agent"]),
+        "settings": select_settings(recipe),
+        # One digit per test row, for each distinct adapter.
+        "before": list({one.adapter: one.solved for one in events if one.round == 0}.values()),
+        "after": list({one.adapter: one.solved for one in events if one.round == events[-1].round}.values()),
+    }
+
+
+def read_scores(records: list[Record], moment: str) -> dict[int, np.ndarray]:
+    """Return by seed each test row's result `before` or `after`, averaged over the distinct adapters."""
+    return {one["seed"]: np.mean([list(map(int, bits)) for bits in one[moment]], axis=0) for one in records}
+
+
+def render_page(records: list[Record]) -> str:
+    """Return the Markdown page of the records."""
+    lines = []
+    for name, job in JOBS.items():
+        arms = {
+            arm: [one for one in records if (one["job"], one["arm"]) == (name, arm)]
+            for arm in (DEFAULTS, *job.arms)
+        }
+        for arm, runs in ((arm, runs) for arm, runs in arms.items() if runs):
+            before, after = read_scores(runs, "before"), read_scores(runs, "after")
+            rows, mean = len(runs[0]["after"][0]), fmean(one.mean() for one in after.values())
+            cells = [
+                f"{job.title} (`{name}`)" if arm == DEFAULTS else f"control: {arm}",
+                str(rows),
+                f"{fmean(one.mean() for one in before.values()):.3f}",
+                "{:.3f} ({:.2f} to {:.2f})".format(mean, *wilson_interval(mean, rows)),
+                describe_difference(
+                    after, before if arm == DEFAULTS else read_scores(arms[DEFAULTS], "after")
+                ),
+                ", ".join(f"{one['minutes']:.0f} on {one['cores']}" for one in runs),
+                f"{fmean(one['bytes'] for one in runs) / 1e6:.1f}",
+                ", ".join(dict.fromkeys(one["commit"] for one in runs)),
+            ]
+            lines.append(f"| {' | '.join(cells)} |")
+    return "\n".join(
+        [
+            "<!-- Written by scripts/scorecard.py; do not edit. -->\n\n# Scorecard\n",
+            "Each job trains four agents of SmolLM2-135M-Instruct through Flower on the defaults of `symphony train`, on AMD EPYC cores.",
+            "Scores are the share of test rows solved, with 95% intervals over the rows. The difference, in points, is to the start,",
+            "or for a control to the defaults. `make scorecard DATA=FOLDER` runs the jobs without a record.\n",
+            "| Job | Rows | Before | After | Difference | Minutes on cores | MB sent per agent | Commit |",
+            "|---|---|---|---|---|---|---|---|",
+            *lines,
+            "\nThe folder holds:\n",
+            *(f"- {job.data}" for job in JOBS.values()),
+            "",
+        ]
+    )
+
+
+def read_records() -> list[Record]:
+    """Return the recorded runs."""
+    return list(json.loads(RECORDS.read_bytes())) if RECORDS.exists() else []
+
+
+def main() -> None:
+    """Run the jobs named on the command line."""
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("data", type=Path, metavar="DATA")
+    parser.add_argument("jobs", nargs="*", metavar="JOB", help=", ".join(JOBS))
+    parser.add_argument("--arm", nargs="+", help="by default all of a job's")
+    parser.add_argument("--seed", nargs="+", type=int, default=[0])
+    parser.add_argument("--work", type=Path, default=ROOT / "build/scorecard")
+    options = parser.parse_args()
+    if unknown := set(options.jobs) - JOBS.keys():
+        parser.error(f"no job {min(unknown)!r}; the jobs are {', '.join(JOBS)}")
+    for name in options.jobs or JOBS:
+        if unknown := set(options.arm or ()) - {DEFAULTS, *JOBS[name].arms}:
+            parser.error(f"{name} has no arm {min(unknown)!r}")
+        for arm in options.arm or (DEFAULTS, *JOBS[name].arms):
+            for seed in options.seed:
+                if (name, arm, seed) not in [(one["job"], one["arm"], one["seed"]) for one in read_records()]:
+                    record = run_job(
+                        name, arm, seed, options.data.resolve(), options.work.resolve(), read_records()
+                    )
+                    lines = ",\n".join(map(json.dumps, [*read_records(), record]))
+                    write_atomically(RECORDS, f"[\n{lines}\n]\n".encode())
+                PAGE.write_text(render_page(read_records()), encoding="utf-8")
+
+
+if __name__ == "__main__":
+    main()
