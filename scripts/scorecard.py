@@ -173,9 +173,10 @@ def render_page(records: list[Record]) -> str:
     return "\n".join(
         [
             "<!-- Written by scripts/scorecard.py; do not edit. -->\n\n# Scorecard\n",
-            "Each job trains four agents of SmolLM2-135M-Instruct through Flower on the defaults of `symphony train`, on AMD EPYC cores.",
-            "Scores are the share of test rows solved, with 95% intervals over the rows. The difference, in points, is to the start,",
-            "or for a control to the defaults. `make scorecard DATA=FOLDER` runs the jobs without a record.\n",
+            "Each job trains four agents of SmolLM2-135M-Instruct through Flower on the defaults of `symphony train`,",
+            "on AMD EPYC cores. Scores are the share of test rows solved, with 95% intervals over the rows.",
+            "The difference, in points, is to the start, or for a control to the defaults.",
+            "`make scorecard DATA=FOLDER` runs the jobs without a record.\n",
             "| Job | Rows | Before | After | Difference | Minutes on cores | MB sent per agent | Commit |",
             "|---|---|---|---|---|---|---|---|",
             *lines,

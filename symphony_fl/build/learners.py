@@ -131,9 +131,8 @@ def start_name(recipe: Recipe, agent: int = 0) -> str:
     It is "" if the initial adapter is not trained. Needs no torch.
     """
     options, learner = recipe.selfplay, recipe.learner
-    if any(rows.warm_start for rows in recipe.tasks.rows):
-        return f"start-{recipe.digest[:12]}"
-    if (
+    is_warm = any(rows.warm_start for rows in recipe.tasks.rows)
+    if not is_warm and (
         not isinstance(options, SelfPlayOptions)
         or not options.bootstrap
         or options.bootstrap_round
@@ -141,7 +140,10 @@ def start_name(recipe: Recipe, agent: int = 0) -> str:
         or (recipe.tasks.rows and not find_proposing_source(recipe))
     ):
         return ""
-    bootstrap = [options.name, options.bootstrap, options.bootstrap_batch, options.bootstrap_rate]
+    if isinstance(options, SelfPlayOptions):
+        bootstrap = [options.name, options.bootstrap, options.bootstrap_batch, options.bootstrap_rate]
+    else:
+        bootstrap = [rows.warm_start for rows in recipe.tasks.rows]
     task_settings = [recipe.seed, recipe.tasks.skills]
     settings = [learner.beta1, learner.beta2, learner.weight_decay, learner.max_grad_norm]
     sampling = [learner.max_new_tokens, learner.temperature]

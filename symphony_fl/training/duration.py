@@ -107,11 +107,11 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
     sample, train = costs.sample, costs.train
     beams = max(1, recipe.tasks.rows[0].candidates)
 
-    def evaluate(rows: int) -> float:
+    def evaluate(rows: int, lengths: Costs = costs) -> float:
         """Return the wall-clock seconds to evaluate every distinct adapter on this many rows."""
         shares_adapter = recipe.strategy.name != "isolated" and not recipe.asynchronous
         copies = 1 if shares_adapter and not on_devices else recipe.agents
-        return copies * 2 * sample(rows / 2, beams) / workers if rows else 0.0
+        return copies * 2 * lengths.sample(rows / 2, beams) / workers if rows else 0.0
 
     supervised, group = getattr(learner, "supervised", 0), (learner.prompts, learner.samples)
     reference = train(*group) / TRAINING_COST if learner.kl else 0.0
@@ -119,7 +119,8 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
     agent = learner.steps * (sample(*group) + learner.inner_epochs * update)
     if getattr(learner, "supervise", "") == "unsolved":
         agent += learner.steps * sample(supervised)
-    fixed = START_SECONDS + (2 + recipe.has_targets) * evaluate(len(held_out_tasks(recipe)))
+    held_out = len(held_out_tasks(recipe))
+    fixed = START_SECONDS + (2 + recipe.has_targets) * evaluate(held_out)
     if source := find_starting_source(recipe):
         once, per_round = source.estimate_proposer(recipe, costs)
         fixed, agent = fixed + once, agent + per_round
@@ -129,6 +130,9 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
             2 * step + 3 * count * TRAINING_COST * token
         )
     rows = len(build_row_skill(recipe, recipe.tasks.rows[0]).validation_tasks)
+    if beams > 1:  # an untrained model's search rarely ends before the token limit
+        first, limit = rows + held_out, learner.max_new_tokens
+        fixed += evaluate(first, costs._replace(completion=limit, longest=limit)) - evaluate(first)
     return Durations(
         fixed,
         -(-recipe.agents // workers) * (agent + MESSAGE_SECONDS),

@@ -94,7 +94,7 @@ class ToolFormat:
                 calls = [_read_call(statement, tools) for statement in ast.parse(text).body]
             json.dumps(calls, ensure_ascii=False).encode()  # only values that JSON and UTF-8 can hold
         except (SyntaxError, ValueError, TypeError, RecursionError, MemoryError):
-            return Turn(text, problem='write the call as name(argument="value")')
+            return Turn(text, problem="invalid syntax; texts need quotes")
         return Turn("", calls)
 
     def write_turn(self, turn: Turn) -> list[int]:

@@ -77,7 +77,7 @@ def common_start(
     def build(folder: Path) -> None:
         """Train the initial adapter with the bootstrap, save it in `folder`, and restore the policy's adapter."""
         logger.warning(
-            "training the initial adapter on the proposal format, once for all agents; caching it in %s",
+            "training the initial adapter on the format of its tasks, once for all agents; caching it in %s",
             folder.parent,
         )
         before = policy.get()

@@ -31,10 +31,8 @@ if TYPE_CHECKING:
 EPISODE_TOKENS, THINKING_TOKENS = 512, 512  # the latter per turn
 GENERATED_TASKS = 10_000
 WARM_START_STEPS = 16
-TYPICAL_TOKENS, TYPICAL_STEPS = (
-    70,
-    45,
-)  # of an episode after the warm start, and the decoding steps of a batch
+TYPICAL_TOKENS = 55  # of an episode with two calls; also the decoding steps of a batch
+DISTINCT_TOKENS = 10  # that each further episode of a group adds, since equal ones are computed once
 DENSITY = 0.25
 _LIMITS = tuple(field.name for field in list_fields(Limits))
 
@@ -116,10 +114,10 @@ class Environments(Source):
         schedule = "constant" if plan.recipe.open_ended else "linear"
         learner = {
             "steps": 2,
-            "prompts": 3,
-            "learning_rate": 1e-3,
-            "temperature": 1.0,
-            "scale_rewards": "group",
+            "prompts": 4,
+            "learning_rate": 6e-4,
+            "temperature": 0.8,
+            "scale_rewards": "none",  # or the penalty alone, scaled up, would teach giving up
         }
         learner |= {"supervised": 0, "kl": 0.0, "kl_correction": False, "kl_reference": "base"}
         learner |= {"samples": 8, "normalization": "token", "truncation_penalty": 0.2, "schedule": schedule}
@@ -227,7 +225,8 @@ class Environments(Source):
 
     def adjust_costs(self, recipe: Recipe, costs: Costs) -> Costs:
         thoughts = recipe.tasks.thinking * THINKING_TOKENS
-        return costs._replace(completion=TYPICAL_TOKENS + thoughts, longest=TYPICAL_STEPS + 2 * thoughts)
+        lengths = costs.prompt + TYPICAL_TOKENS, DISTINCT_TOKENS + thoughts, TYPICAL_TOKENS + 2 * thoughts
+        return costs._replace(**dict(zip(("prompt", "completion", "longest"), lengths, strict=True)))
 
     def estimate_proposer(self, recipe: Recipe, costs: Costs) -> tuple[float, float]:
         from symphony_fl.sources.environments.warm_start import BATCH

@@ -165,8 +165,8 @@ def test_mistakes_and_exceptions_become_results(play):
     rollout, _ = play([[text, DONE] for text in mistakes])
     results = [dict(parse_transcript(text))["result"] for text in rollout.texts]
     problems = [
-        "write the call as",
-        "write the call as",
+        "invalid syntax",
+        "invalid syntax",
         "jump not found",
         "'place'",
         "by zero",
