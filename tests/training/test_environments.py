@@ -3,6 +3,7 @@
 import csv
 import json
 import os
+import runpy
 import sqlite3
 import subprocess
 import sys
@@ -28,10 +29,12 @@ from symphony_fl.edge.bindings import parse_bindings
 from symphony_fl.examples import DATA
 from symphony_fl.launch.run_directory import prepare_folder
 from symphony_fl.learning.environments.episode import start_episodes
+from symphony_fl.learning.environments.toolkit import ToolkitError, load_toolkit
 from symphony_fl.learning.prompts.tool_formats import Turn
 from symphony_fl.learning.rl.batches import encoded
 from symphony_fl.learning.rl.sampling import decode_completions
 from symphony_fl.learning.skills import get_skill
+from symphony_fl.learning.skills.reward_functions import save_definition
 from symphony_fl.storage.checkpoints import read_committed_adapter
 from symphony_fl.training.plan import TrainRequest, plan_training
 
@@ -142,6 +145,20 @@ def test_tools_without_an_environment_are_judged_by_the_reply(model, tmp_path):
     rollout = play_scripts(recipe, tasks, [[call("add", a=7, b=100), Turn(reply)] for reply in ("107", "7")])
     assert rollout.texts[0] == "call: add(a=7, b=100)\nresult: 107\nreply: 107"
     assert get_skill("sums").score(tasks, rollout.texts)[0] == [1, 0]
+
+
+def test_a_scripts_class_and_functions_reach_other_processes(tmp_path):
+    script = "from typing import Literal\n" + TOOLS.replace("b: int", "b: Literal[1, 2]") + DICE
+    names = runpy.run_path(write(tmp_path / "script.py", script), run_name="__main__")
+    env, tool = (save_definition(names[name], tmp_path / "inputs") for name in ("Dice", "add"))
+    add, roll = load_toolkit(env, (tool,)).signatures[""]
+    assert (add["name"], roll["name"], add["parameters"]["properties"]["b"]["enum"]) == (
+        "add",
+        "roll",
+        [1, 2],
+    )
+    with pytest.raises(ToolkitError, match="two tools are named 'add'"):
+        load_toolkit(env, (tool, tool))
 
 
 @pytest.mark.parametrize(

@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import lru_cache, partial
 from pathlib import Path
+from statistics import mode
 from types import ModuleType
 from typing import Any
 
@@ -59,7 +60,7 @@ class Toolkit:
 
     def __init__(self, env: str, tools: Sequence[str]) -> None:
         self.env = env
-        self._functions = {function.__name__: function for entry in tools for function in _load_tools(entry)}
+        self._functions = [pair for entry in tools for pair in _load_tools(entry)]
         self._factories = _load_factories(env) if env else {"": object}
         self._idle: dict[str, list[Any]] = defaultdict(list)
         self._busy: list[tuple[str, Any]] = []
@@ -125,7 +126,10 @@ class Toolkit:
         """Return the functions and an instance's public methods, by name."""
         names = [name for name, _ in inspect.getmembers(type(instance), inspect.isfunction)]
         public = [name for name in names if not name.startswith("_") and name not in ("reset", "get_reward")]
-        return self._functions | {name: getattr(instance, name) for name in public}
+        pairs = [*self._functions, *((name, getattr(instance, name)) for name in public)]
+        if len(tools := dict(pairs)) < len(pairs):
+            raise ToolkitError(f"two tools are named {mode(name for name, _ in pairs)!r}; rename one")
+        return tools
 
     def collect_rewards(self, instances: Sequence[Any], seconds: float) -> list[Any]:
         """Return each instance's `get_reward()`, or None where there is none. Raises ToolkitError."""
@@ -166,17 +170,24 @@ class Toolkit:
         return signatures
 
 
-def load_toolkit(env: str, tools: tuple[str, ...]) -> Toolkit:
-    """Return the toolkit of `FILE.py:NAME` and of files of tools. It is loaded again after a time-out."""
+def load_toolkit(env: str, tools: tuple[str, ...], rewards: tuple[str, ...] = ()) -> Toolkit:
+    """Return the toolkit of `FILE.py:NAME` and of files of tools. It is loaded again after a time-out.
+
+    The files of `rewards` are imported with it, because their functions run on the same thread.
+    """
     files = [Path(one.rpartition(":")[0] or one).expanduser() for one in (env, *tools)]
-    return _load_once(
-        env, tools, get_worker(), tuple(one.stat().st_mtime_ns for one in files if one.is_file())
-    )
+    stamps = tuple(one.stat().st_mtime_ns for one in files if one.is_file())
+    return _load_once(env, tools, rewards, get_worker(), stamps)
 
 
 @lru_cache(maxsize=8)
-def _load_once(env: str, tools: tuple[str, ...], worker: Worker, stamps: tuple[int, ...]) -> Toolkit:
+def _load_once(
+    env: str, tools: tuple[str, ...], rewards: tuple[str, ...], worker: Worker, stamps: tuple[int, ...]
+) -> Toolkit:
     """Build a toolkit once for each worker and version of its files."""
+    for entry in rewards:
+        if (source := entry.rpartition(":")[0]).endswith(".py"):
+            _import("--reward", entry, source)
     return Toolkit(env, tools)
 
 
@@ -215,12 +226,13 @@ def _load_factories(entry: str) -> dict[str, Callable[[], Any]]:
     return factories
 
 
-def _load_tools(entry: str) -> list[Callable[..., Any]]:
+def _load_tools(entry: str) -> list[tuple[str, Callable[..., Any]]]:
     """Return the public functions that a file or module defines or lists in `__all__`, or those of `FILE.py:NAME`."""
     source, _, name = entry.rpartition(":") if ":" in entry else (entry, "", "")
     module = _import("--tools", entry, source)
     if name:
-        value = getattr(module, name, None)
+        if callable(value := getattr(module, name, None)):
+            return [(name, value)]
         functions: list[Any] = list(value) if isinstance(value, list | tuple) else [value]
     elif hasattr(module, "__all__"):
         functions = [getattr(module, key, None) for key in module.__all__]
@@ -231,7 +243,7 @@ def _load_tools(entry: str) -> list[Callable[..., Any]]:
         raise ToolkitError(
             f"--tools {entry}: must be a file of functions, or FILE.py:NAME of a function or a list"
         )
-    return functions
+    return [(one.__name__, one) for one in functions]
 
 
 @contextmanager

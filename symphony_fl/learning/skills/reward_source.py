@@ -14,20 +14,22 @@ import math
 import re
 import sys
 import textwrap
-from collections import Counter, OrderedDict, defaultdict
+import typing
+from collections import Counter, OrderedDict, abc, defaultdict
 from collections.abc import Callable, Iterator
 from decimal import Decimal
 from fractions import Fraction
 from logging import Logger, getLogger
 from pathlib import Path
 from types import CodeType, FunctionType, MethodType, ModuleType
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 
 from symphony_fl.environment import APP_PACKAGES
 
 _Definition = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
+_HINTS = [typing, *(getattr(module, name) for module in (typing, abc) for name in module.__all__)]
 
 
 class SourceError(ValueError):
@@ -199,6 +201,10 @@ class _ModuleWriter:
         self.statements += [source, *(f"{name}.{key} = {value}" for key, value in defaults.items())]
         self._functions[function] = name
         self._collect_globals(function)
+        for used in ast.walk(node):  # a tool's type hints are evaluated
+            value = function.__globals__.get(used.id) if isinstance(used, ast.Name) else None
+            if any(value is hint for hint in _HINTS):
+                self.assign(cast(ast.Name, used).id, self.express(value))
         return name
 
     def _collect_globals(self, function: FunctionType) -> None:

@@ -67,12 +67,10 @@ class EnvironmentSkill(PromptAnswer):
 
     def load_toolkit(self) -> Toolkit:
         """Return the environment and the tools. Raises ToolkitError."""
-        return load_toolkit(self.env, self.tools)
+        return load_toolkit(self.env, self.tools, self.rewards.entries if self.rewards else ())
 
     def _read(self, source: RowSource, progress: Progress | None) -> RowSet:
-        toolkit = (
-            self.load_toolkit()
-        )  # before any reward function of the same file, which must share its thread
+        toolkit = self.load_toolkit()  # before anything else imports its files
         if source.path in ("", GENERATED):
             return generate_rows(list_cells(toolkit), self.generated_tasks)
         return read_rows(source, read_stamp(source.path))
