@@ -104,6 +104,7 @@ def select_settings(recipe: Recipe) -> dict[str, Any]:
 def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: list[Record]) -> Record:
     """Train or resume one run through Flower, and return its record. A control gets the defaults' rounds."""
     folder, job = work / name / f"{arm}-{seed}".replace(" ", "-"), JOBS[name]
+    earlier = 0.0
     if not (folder / "recipe.json").exists():
         overrides = []
         if arm != DEFAULTS:
@@ -117,6 +118,10 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
             model=MODEL, overrides=overrides, seed=seed, folder=folder, **job.prepare(data, made(work / name))
         )
     elif not (folder / "result.json").exists() or read_result(folder)["status"] != "completed":
+        if not (folder / "result.json").exists() and (history := folder / "history.jsonl").exists():
+            earlier = (
+                history.stat().st_mtime - (folder / "recipe.yaml").stat().st_mtime
+            )  # a killed run's seconds
         sf.resume(folder)
     result, recipe = read_result(folder), sf.load_recipe(str(folder / "recipe.json"))
     events = sorted(
@@ -131,7 +136,7 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
         "seed": seed,
         "commit": commit.stdout.strip() or sf.__version__,
         "rounds": recipe.rounds,
-        "minutes": round(result["seconds"] / 60, 1),
+        "minutes": round((earlier + result["seconds"]) / 60, 1),
         "cores": count_cores(),
         "bytes": round(result["bytes_sent_per_agent"]),
         "settings": select_settings(recipe),

@@ -41,10 +41,7 @@ def split_tools(system: str) -> tuple[str, list[dict[str, Any]]]:
     tools = [tool.get("function", tool) if isinstance(tool, dict) else None for tool in tools]
     if not has_end or not all(isinstance(tool, dict) for tool in tools):
         return system, []
-    defaults = {"description": "", "parameters": {"type": "object", "properties": {}}}
-    return (before + after).strip(), [
-        tool | {key: tool.get(key, one) for key, one in defaults.items()} for tool in tools
-    ]
+    return (before + after).strip(), tools
 
 
 def read_calls(value: Any) -> list[dict[str, Any]]:

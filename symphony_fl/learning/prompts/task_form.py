@@ -101,7 +101,7 @@ class TaskForm:
         tool_format = self.native_tools and choose_tool_format(base.transformers_tokenizer(), self.thinking)
         if isinstance(tool_format, NativeFormat):
             converted, tools = tool_format.convert_messages(messages)
-            with suppress(ConversationError):
+            with suppress(ConversationError, TypeError):  # such as for a signature without parameters
                 if tools:
                     prompt = self.render_messages(base, *tool_format.offer_tools(converted, tools))
                     return replace(prompt, tools=tools, tool_format=tool_format)
