@@ -11,7 +11,7 @@ import signal
 import sys
 import threading
 import warnings
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from types import FrameType
 from typing import Annotated
@@ -67,7 +67,7 @@ REFUSALS = {
 }
 """Validation errors, listed by name because importing them all would take longer than the validation."""
 NAMED_WRONGLY = (FileNotFoundError, FileExistsError, IsADirectoryError, NotADirectoryError, PermissionError)
-PANELS = {
+PANELS: dict[str, tuple[Callable[..., int], ...]] = {
     "Start here": (train.train, adapters.eval_, predict.predict, adapters.chat, adapters.export, devices.up),
     "Runs": (
         runs.run,
