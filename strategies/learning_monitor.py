@@ -39,6 +39,7 @@ class LearningMonitor:
         self._history, self._tracker, self._has_answers = history, tracker, has_answers
         self._home = home_folder(history.path.parent, 0)
         self._warned: set[str] = set()
+        self._has_episodes = False
         self._reported: set[int] = set()
         self._best_accuracy = max(history.mean("evaluate", "accuracy/mean").values(), default=0.0)
 
@@ -139,7 +140,15 @@ class LearningMonitor:
             )
 
     def _check_episodes(self, round: int, metrics: Mapping[str, float]) -> None:
-        """Warn about any time-out, and about frequent failed calls, cut results and episodes without a reply."""
+        """Warn about an unsolved kind of task, any time-out, and frequent failed calls, cuts and missing replies."""
+        self._has_episodes |= "sampled/turns" in metrics
+        for key, score in metrics.items() if self._has_episodes else ():
+            if (kind := key.removeprefix("accuracy_field/")) != key and not score:
+                self.warn_once(
+                    key,
+                    f"warning: no held-out task of the kind {kind!r} was solved after round {round}; the model may no "
+                    "longer try the call that it needs. Read the episodes, or raise learner.temperature",
+                )
         findings = {f"ended_{name}": f"episodes in round {round} {text}" for name, text in ENDINGS.items()}
         findings["failed_calls"] = (
             f"tool calls in round {round} failed; read the episodes with `symphony report`"

@@ -20,6 +20,7 @@ from family_models import FAMILIES, save_family
 from in_this_process import play
 
 import symphony_fl as sf
+from strategies.learning_monitor import LearningMonitor
 from symphony_fl.build.learners import recipe_policy, task_form
 from symphony_fl.build.preflight import preflight
 from symphony_fl.cli.main import main
@@ -35,6 +36,7 @@ from symphony_fl.learning.rl.batches import encoded
 from symphony_fl.learning.rl.sampling import decode_completions
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.reward_functions import save_definition
+from symphony_fl.metrics.history import History
 from symphony_fl.storage.checkpoints import read_committed_adapter
 from symphony_fl.training.plan import TrainRequest, plan_training
 
@@ -120,6 +122,7 @@ def test_an_environment_generates_tasks_by_kind_and_level(model, tmp_path):
     assert skill.break_down(task, "", 0.5) == {"b/2": 0.5}
     (request,) = start(recipe, [skill.request("b: my own words")])
     assert "\nmy own words<" in request.prompt and "Guess" not in request.prompt
+    assert first.steps[0][1].startswith("Guess") and not request.steps
     assert "must be one of a, b" in sf.Predictor(recipe, None)("no name").problem
 
 
@@ -185,6 +188,14 @@ def test_settings_that_cannot_apply_are_rejected(model, tmp_path, override):
     data, env = write_vault(tmp_path)
     with pytest.raises(sf.RecipeError, match=override.partition("=")[0]):
         plan_episodes(model, [data], override, env=env)
+
+
+def test_an_unsolved_kind_and_a_time_out_are_reported(tmp_path, caplog):
+    monitor = LearningMonitor(History(tmp_path / "history.jsonl"), None)
+    monitor.check_round(1, {"sampled/turns": 3, "sampled/ended_timeout": 0.05, "sampled/failed_calls": 0.1})
+    monitor.check_round(1, {"accuracy_field/cancel": 0.0, "accuracy_field/track": 1.0})
+    assert "timed out" in caplog.text and "kind 'cancel'" in caplog.text
+    assert "failed" not in caplog.text and "'track'" not in caplog.text
 
 
 def test_a_device_runs_only_its_owners_code(model, tmp_path):

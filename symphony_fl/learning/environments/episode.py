@@ -83,7 +83,8 @@ class Episode:
         self.sampled: list[bool] = []
         self.logprobs: list[float] = []
         self.messages: list[dict[str, Any]] = []
-        self.steps: list[Step] = [("user", self.opening.strip())] * bool(self.opening.strip())
+        shown = scenario.format.escape(self.opening).strip()  # a request replaces a generated task's text
+        self.steps: list[Step] = [("user", shown)] if shown and shown in self.prompt else []
         self.ending, self.reply = "", ""
         self.turns = self.calls = self.failures = self.cuts = 0
 
