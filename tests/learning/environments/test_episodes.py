@@ -98,7 +98,9 @@ def test_tokens_rewards_loss_and_gradient_equal_those_of_trl(play, tmp_path, mon
     from symphony_fl.learning.skills.reward_imports import import_source
 
     scripts = [*MIXED[:3], [call("unlock", code=1), call("absent"), DONE]]
-    rollout, _ = play(scripts, family="Qwen2.5", rewards=[f"{tmp_path}/vault.py:count_turns"])
+    rollout, _ = play(
+        scripts, "learner.temperature=1", family="Qwen2.5", rewards=[f"{tmp_path}/vault.py:count_turns"]
+    )
     rewards, _ = score_groups(play.tasks[:1], rollout.texts)
     gradient, meter = (
         PolicyGradient(play.policy, replace(grpo_settings(play.recipe), max_grad_norm=1e9)),
