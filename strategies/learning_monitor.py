@@ -146,8 +146,8 @@ class LearningMonitor:
             if (kind := key.removeprefix("accuracy_field/")) != key and not score:
                 self.warn_once(
                     key,
-                    f"warning: no held-out task of the kind {kind!r} was solved after round {round}; the model may no "
-                    "longer try the call that it needs. Read the episodes, or raise learner.temperature",
+                    f"warning: no held-out task of the kind {kind!r} was solved after round {round}; read the "
+                    "episodes, and train longer or raise learner.explore",
                 )
         findings = {f"ended_{name}": f"episodes in round {round} {text}" for name, text in ENDINGS.items()}
         findings["failed_calls"] = (

@@ -32,10 +32,15 @@ def check_grpo_options(recipe: Recipe) -> None:
     for is_ignored, names, condition in (
         (not learner.kl, ("kl_correction", "kl_reference"), "unless learner.kl is above 0"),
         (not learner.supervised, ("supervise",), "unless learner.supervised is above 0"),
-        (proposes, ("kl_reference", "truncation_penalty"), "on self-play without tasks.rows"),
+        (
+            not any(rows.has_tools for rows in recipe.tasks.rows),
+            ("explore",),
+            "without an environment or tools",
+        ),
+        (proposes, ("kl_reference", "truncation_penalty", "objective"), "on self-play without tasks.rows"),
         (
             recipe.strategy.name == "centralized",
-            ("warmup", "kl_reference", "truncation_penalty"),
+            ("warmup", "kl_reference", "truncation_penalty", "objective"),
             "under strategy 'centralized'",
         ),
     ):

@@ -119,6 +119,16 @@ class GRPOOptions(LearnerOptions):
     truncation_penalty: float = option(
         0.0, "subtracted in training from the reward of a completion that max_new_tokens cuts off", low=0
     )
+    objective: Literal["reward", "likelihood"] = option(
+        "reward",
+        "maximize each task's mean reward, or its logarithm (MaxRL), which weights rarely solved tasks up",
+    )
+    explore: int = option(
+        0,
+        "first turns at each of which one more episode per task calls an unused tool; needs an environment or tools",
+        low=0,
+        high=64,
+    )
 
 
 class TRLOptions(LearnerOptions):

@@ -164,6 +164,11 @@ class RowsOptions(Options):
     )
 
     @property
+    def has_tools(self) -> bool:
+        """Whether tasks are played as episodes with an environment or tools."""
+        return bool(self.env or self.tools)
+
+    @property
     def is_database(self) -> bool:
         """Whether the training data is a database."""
         return self.metric == "sql"

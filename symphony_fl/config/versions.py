@@ -47,6 +47,8 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "kl_reference": "base",
         "truncation_penalty": 0.0,
         "supervise": "all",
+        "objective": "reward",
+        "explore": 0,
     },
     TRLOptions: {
         "config": {

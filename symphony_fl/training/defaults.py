@@ -81,7 +81,7 @@ def choose_defaults(source: Source, plan: PlanContext, base: Values) -> Values:
 def has_targets(tasks: Values) -> bool:
     """Return whether the answers of this `tasks` section can serve as supervised targets."""
     rows = RowsOptions.model_construct(**tasks["rows"][0])
-    is_completion = rows.metric not in ("python", "reward") and not (rows.env or rows.tools)
+    is_completion = rows.metric not in ("python", "reward") and not rows.has_tools
     return is_completion and (get_source(rows).is_generated or not rows.rewards)
 
 

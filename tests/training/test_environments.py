@@ -248,13 +248,13 @@ def test_a_run_resumes_exactly_and_is_used(caller, tmp_path, monkeypatch, capsys
         "tracking.plots=false",
         f"tracking.uri={store}",
     ]
-    overrides += ["learner.steps=2", "learner.prompts=2", "learner.samples=4"]  # 32 episodes per round
+    overrides += ["learner.steps=2", "learner.prompts=2", "learner.samples=4"]  # 56 episodes per round
     recipe = plan_episodes(
         caller, [data], *overrides, "learner.max_new_tokens=150", env=env, rewards=rewards, agents=2
     )
     play(recipe, tmp_path / "whole")
     prepare_folder(recipe, run := tmp_path / "run")
-    environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path), "KILL_AFTER": "46"}  # in round 2
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path), "KILL_AFTER": "80"}  # in round 2
     killed = subprocess.run(
         [sys.executable, in_this_process.__file__, run], env=environment, capture_output=True
     )

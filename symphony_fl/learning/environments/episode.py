@@ -46,6 +46,7 @@ class Scenario:
     row, seed : the arguments of `reset`, and the seed of the global generators during it.
     render : returns the prompt's text, given the text from `reset`.
     is_request : the task is a user's input, which may lack columns.
+    detour : the turn, from 1, that starts with a call of an unused tool (`rl/exploration.py`); 0 for none.
     """
 
     load: Callable[[], Toolkit]
@@ -55,6 +56,7 @@ class Scenario:
     format: ToolFormat
     limits: Limits
     is_request: bool = False
+    detour: int = 0
 
 
 class Episode:
@@ -87,6 +89,14 @@ class Episode:
         self.steps: list[Step] = [("user", shown)] if shown and shown in self.prompt else []
         self.ending, self.reply = "", ""
         self.turns = self.calls = self.failures = self.cuts = 0
+
+    def choose_detour(self, draw: int) -> list[int]:
+        """Return the tokens with which the next turn must start, if it explores. `draw` is a random integer."""
+        used = {message.get("name") for message in self.messages}
+        unused = [tool["name"] for tool in self.signatures if tool["name"] not in used]
+        if self.scenario.detour != self.turns + 1 or not unused:
+            return []
+        return self.scenario.format.start_call(unused[draw % len(unused)])
 
     def add_turn(self, ids: Sequence[int], logprobs: Sequence[float], ending: str = "") -> Turn:
         """Record a turn and return its reading. `ending` names the limit that cut it off, if any."""
@@ -188,8 +198,25 @@ def start_episodes(prompts: Sequence[Prompt]) -> list[Episode]:
     return [Episode(scenario, toolkit) for scenario in scenarios]
 
 
+def end_detours(episodes: Sequence[Episode]) -> None:
+    """End the exploring episodes that outlast most samples of their task, after at least one call of their own.
+
+    Otherwise a useless call would be rewarded whenever the model starts over after it.
+    """
+    for episode in episodes:
+        if not episode.ending and 0 < episode.scenario.detour < episode.turns - 1:
+            samples = [
+                one
+                for one in episodes
+                if one.scenario.row is episode.scenario.row and not one.scenario.detour
+            ]
+            if 2 * sum(bool(one.ending) for one in samples) >= len(samples):
+                episode.end("turns")
+
+
 def measure_episodes(episodes: Sequence[Episode]) -> Iterator[tuple[str, float, int]]:
-    """Yield the name, total and count of each metric of finished episodes."""
+    """Yield the name, total and count of each metric of finished episodes. Exploring ones count only if they hang."""
+    episodes = [one for one in episodes if not one.scenario.detour or one.ending == "timeout"]
     calls = sum(episode.calls for episode in episodes)
     yield "sampled/turns", sum(episode.turns for episode in episodes), len(episodes)
     yield "sampled/calls", calls, len(episodes)

@@ -106,6 +106,11 @@ class ToolFormat:
         end = next((index for index, token in enumerate(ids) if token in self.end_ids), None)
         return [*ids, self.tokenizer.eos_token_id] if end is None else ids[: end + 1]
 
+    def start_call(self, name: str) -> list[int]:
+        """Return the tokens of a turn that calls a tool, up to its arguments."""
+        calls = ({"name": name, "arguments": arguments} for arguments in ({}, {"value": _PROBE}))
+        return list(commonprefix([self.write_turn(Turn("", [call])) for call in calls]))
+
     def encode_results(self, results: Sequence[tuple[str, str]]) -> list[int]:
         """Return the tokens from the end of a turn to the start of the next, with the (tool, text) `results`."""
         return self._split_turns([(name, self.escape(text)) for name, text in results])[1]

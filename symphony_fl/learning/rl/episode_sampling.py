@@ -13,14 +13,14 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 
 import torch
 
-from symphony_fl.learning.environments.episode import Episode, answer_calls
+from symphony_fl.learning.environments.episode import Episode, answer_calls, end_detours
 from symphony_fl.learning.model.forward import Forward
 from symphony_fl.learning.model.tokenizer import left_padded
 from symphony_fl.learning.rl.shared_prompts import read_prompts
 from symphony_fl.learning.skipped import LogitsNotFinite
 
-Choose = Callable[[torch.Tensor, torch.Tensor], tuple[torch.Tensor, torch.Tensor]]
-"""Maps logits [B, V] and uniform draws [B] to tokens and their log-probabilities."""
+Choose = Callable[..., tuple[torch.Tensor, torch.Tensor]]
+"""Maps logits [B, V], uniform draws [B] and optionally given tokens by row to tokens and their log-probabilities."""
 
 
 class BatchReader:
@@ -86,9 +86,15 @@ def play_episodes(
             reader.restart({row: [*episode.prompt_ids, *episode.ids] for row, episode in active.items()})
         written: dict[int, tuple[list[int], list[float]]] = {row: ([], []) for row in active}
         turns, writing, lengths = {}, list(active), {}
+        starts = {
+            row: episode.choose_detour(int(uniforms_BT[row, -1]))
+            for row, episode in active.items()
+            if episode.scenario.detour
+        }
         while writing:
+            given = {index: starts[row].pop(0) for index, row in enumerate(writing) if starts.get(row)}
             positions = [len(active[row].ids) + len(written[row][0]) for row in writing]
-            tokens, logprobs = choose(reader.get_logits(writing), uniforms_BT[writing, positions])
+            tokens, logprobs = choose(reader.get_logits(writing), uniforms_BT[writing, positions], given)
             if not logprobs.isfinite().all():
                 raise LogitsNotFinite("the model's logits are not finite")
             for row, token, logprob in zip(writing, tokens.tolist(), logprobs.tolist(), strict=True):
@@ -102,6 +108,7 @@ def play_episodes(
             if writing := [row for row in writing if row not in turns]:
                 waiting = [row for row in turns if allows_gaps and not active[row].ending]
                 reader.extend({row: written[row][0][-1:] for row in writing} | {row: [] for row in waiting})
+        end_detours(episodes)
         answer_calls({active[row]: turns[row] for row in active if not active[row].ending}, limit)
         unread = {
             row: episode.ids[lengths[row] - 1 :] for row, episode in active.items() if not episode.ending

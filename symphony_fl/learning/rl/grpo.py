@@ -35,7 +35,8 @@ from symphony_fl.learning.environments.episode import measure_episodes
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.report import LearnReport, Meter
 from symphony_fl.learning.rl.batches import Anchor, Scored
-from symphony_fl.learning.rl.grpo_loss import group_advantages, mixed_advantages
+from symphony_fl.learning.rl.exploration import sample_with_detours, select_groups
+from symphony_fl.learning.rl.grpo_loss import compute_likelihood_weights, group_advantages, mixed_advantages
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.probes import Probes
@@ -166,28 +167,13 @@ class GRPO:
 
         The update includes the supervised loss on `targets`, and `drafts`, the task proposer's rollouts.
         """
-        policy, base = self.gradient.digest(), self.gradient.policy.base
-        limit, end_ids = self.settings.max_new_tokens, (base.tokenizer.eos_token_id, *base.end_ids)
         targets = self.gradient.readable(targets, meter)
         only_unsolved = self.supervision is not None and self.supervision.only_unsolved
         if only_unsolved and targets:
             rollout, targets = self._attempt_targets(tasks, targets, int(seeds[0]), global_step, meter)
         else:
-            with meter.clock("generate"):
-                rollout = self.gradient.answers(tasks, self.settings.samples, int(seeds[0]))
-        with meter.clock("score"):
-            ids = rollout.list_completion_ids()
-            rewards_NG, scores_NG = score_groups(tasks, rollout.texts, ids, global_step)
-            truncated_NG = torch.tensor(rollout.find_unfinished(limit, end_ids)).view_as(rewards_NG)
-            penalized_NG = rewards_NG - self.settings.truncation_penalty * truncated_NG
-            advantages_NG = advantages(tasks, penalized_NG, self.settings.scale_rewards, self.baseline)
-        tokens = int(rollout.sampled_mask.sum())
-        meter.sampled([task.skill for task in tasks], rewards_NG, advantages_NG, tokens)
-        meter.measure_lengths(tasks, ids, limit, end_ids)
-        for metric in measure_episodes(rollout.episodes) if rollout.episodes else ():
-            meter.add(*metric)
-        meter.attempted(tasks, rollout.texts, scores_NG, policy)
-        scored = Scored(rollout, policy, advantages_NG.reshape(-1), self.settings.samples, anchor=self.anchor)
+            rollout = self.sample_groups(tasks, int(seeds[0]), meter)
+        scored, scores_NG = self.score_rollout(tasks, rollout, global_step, meter)
         losses = None
         if only_unsolved:
             targets += _list_unsolved(tasks, scores_NG)
@@ -196,6 +182,47 @@ class GRPO:
         rates = dict(zip(tasks, scores_NG.mean(dim=1).tolist(), strict=True))
         proposed = [one for draft in drafts for one in (draft(rates) if callable(draft) else [draft])]
         self.gradient.update([scored, *proposed], int(seeds[1]), meter, extra_losses=losses)
+
+    def sample_groups(self, tasks: Sequence[Task], seed: int, meter: Meter) -> Rollout:
+        """Sample each task's group, and its exploring episodes if the settings ask for them."""
+        with meter.clock("generate"):
+            if self.settings.explore:
+                return sample_with_detours(self.gradient, tasks, seed)
+            return self.gradient.answers(tasks, self.settings.samples, seed)
+
+    def score_rollout(
+        self, tasks: Sequence[Task], rollout: Rollout, global_step: int, meter: Meter
+    ) -> tuple[Scored, torch.Tensor]:
+        """Return the groups with their advantages, and their scores [N, G]. Record the metrics."""
+        policy, base, settings = self.gradient.digest(), self.gradient.policy.base, self.settings
+        limit, end_ids = settings.max_new_tokens, (base.tokenizer.eos_token_id, *base.end_ids)
+        with meter.clock("score"):
+            rewards_NG, scores_NG = score_groups(
+                tasks, rollout.texts, rollout.list_completion_ids(), global_step
+            )
+            sampled_NG = rewards_NG[
+                :, : settings.samples
+            ]  # the reported reward is that of the model's own calls
+            for metric in measure_episodes(rollout.episodes) if rollout.episodes else ():
+                meter.add(*metric)
+            if settings.explore:
+                rows_NG = select_groups(rewards_NG, settings.samples)
+                rollout = rollout.select(rows_NG.flatten().tolist())
+                rewards_NG, scores_NG = rewards_NG.take(rows_NG), scores_NG.take(rows_NG)
+                meter.add("sampled/explored", float((rewards_NG != sampled_NG).sum()), len(tasks))
+            truncated_NG = torch.tensor(rollout.find_unfinished(limit, end_ids)).view_as(rewards_NG)
+            penalized_NG = rewards_NG - settings.truncation_penalty * truncated_NG
+            advantages_NG = advantages(tasks, penalized_NG, settings.scale_rewards, self.baseline)
+            if settings.objective == "likelihood":
+                advantages_NG = advantages_NG * compute_likelihood_weights(rewards_NG)
+        meter.sampled(
+            [task.skill for task in tasks], sampled_NG, advantages_NG, int(rollout.sampled_mask.sum())
+        )
+        meter.measure_lengths(tasks, rollout.list_completion_ids(), limit, end_ids)
+        meter.attempted(tasks, rollout.texts, scores_NG, policy)
+        return Scored(
+            rollout, policy, advantages_NG.reshape(-1), settings.samples, anchor=self.anchor
+        ), scores_NG
 
     def _attempt_targets(
         self, tasks: list[Task], targets: list[Task], seed: int, global_step: int, meter: Meter

@@ -30,6 +30,18 @@ def group_advantages(rewards: torch.Tensor, scale: str = "none") -> torch.Tensor
     raise ValueError(f"scale_rewards {scale!r}: must be one of {', '.join(SCALES)}")
 
 
+def compute_likelihood_weights(rewards_NG: torch.Tensor) -> torch.Tensor:
+    """Return each group's factor [N, 1] on its advantages: 1 / its success rate, in [1, G].
+
+    MaxRL; Tajwar et al., arXiv 2602.02710. The gradient of a task's mean reward vanishes with its success rate,
+    so of two similar tasks that need different actions, one is given up. That of the logarithm does not vanish.
+    For rewards of any scale, the rate is the position of the group's mean between its worst and its best reward.
+    """
+    gains_NG = rewards_NG - rewards_NG.amin(dim=1, keepdim=True)
+    best_N1 = gains_NG.amax(dim=1, keepdim=True)
+    return torch.where(best_N1 < SAME, 1.0, best_N1 / gains_NG.mean(dim=1, keepdim=True))
+
+
 def mixed_advantages(
     rewards_NG: torch.Tensor, baseline_N: torch.Tensor | None, weight: float, scale: str = "none"
 ) -> torch.Tensor:

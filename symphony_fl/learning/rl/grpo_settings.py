@@ -45,6 +45,8 @@ class GRPOSettings:
     warmup: int = 0
     kl_correction: bool = False
     truncation_penalty: float = 0.0
+    objective: str = "reward"
+    explore: int = 0
 
     def compute_rate(self, round: int, step: int = 0, steps: int = 1) -> float:
         """Return the learning rate at `step` (from 0) of the `steps` of a round (from 1).

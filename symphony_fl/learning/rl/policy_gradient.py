@@ -74,7 +74,11 @@ class PolicyGradient:
         return self.sample(prompts, samples, seed)
 
     def sample(
-        self, prompts: Sequence[Prompt | str], samples: int, seed: int, max_new_tokens: int | None = None
+        self,
+        prompts: Sequence[Prompt | str],
+        samples: int,
+        seed: int | Sequence[int],
+        max_new_tokens: int | None = None,
     ) -> Rollout:
         """Sample ``samples`` completions of every prompt, with rows grouped by prompt."""
         run_step_hook()  # also reached by rollout workers and by steps without a gradient
@@ -193,6 +197,11 @@ class PolicyGradient:
                 if epoch == 0:
                     for name, total, count in metrics:
                         meter.add(name, total, count)
+
+    def compute_losses(self, scored: Scored) -> Iterator[torch.Tensor]:
+        """Yield losses that sum to the GRPO loss of a rollout, without taking a step."""
+        for part in self._batch(scored).parts(self.settings.rows_per_pass, self.policy.forward(train=True)):
+            yield self._compute_loss(part, scored.weight, [])
 
     def _batch(self, scored: Scored) -> Batch:
         """Select the rows with a nonzero advantage, or all rows if a KL penalty applies.

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -543,14 +543,20 @@ def _compute_next_logits(
 
 
 def _choose(
-    temperature: float, top_p: float, logits: torch.Tensor, uniform: torch.Tensor
+    temperature: float,
+    top_p: float,
+    logits: torch.Tensor,
+    uniform: torch.Tensor,
+    given: Mapping[int, int] | None = None,
 ) -> tuple[torch.Tensor, torch.Tensor]:
     """Return a token and its log-probability per row: the argmax at temperature 0, else the inverse CDF at ``uniform``.
 
-    The log-probability ignores the ``top_p`` restriction.
+    The log-probability ignores the ``top_p`` restriction. The rows in ``given`` take those tokens.
     """
     logprobs = torch.log_softmax(logits / temperature if temperature > 0 else logits, dim=1)
     token = logits.argmax(dim=1) if temperature == 0 else draw_tokens(_keep_nucleus(logprobs, top_p), uniform)
+    for row, value in (given or {}).items():
+        token[row] = value
     return token, logprobs.gather(1, token.unsqueeze(1)).squeeze(1)
 
 

@@ -71,7 +71,7 @@ class Supervision:
         """Yield losses that sum to the weighted mean cross-entropy per answer token."""
         base, settings = gradient.policy.base, gradient.settings
         prompts = [settings.form.prompt(base, task) for task in tasks]
-        rows = _encode_targets(base, settings, tasks, prompts)
+        rows = encode_targets(base, settings, tasks, prompts)
         by_skill = {task.skill: prompt for task, prompt in zip(tasks, prompts, strict=True)}
         offsets = {
             name: self._compute_offsets(base.tokenizer, name, prompt) for name, prompt in by_skill.items()
@@ -91,13 +91,13 @@ class Supervision:
 def measure_loss(policy: Policy, settings: GRPOSettings, tasks: Sequence[Task]) -> tuple[float, int]:
     """Return the summed cross-entropy of the tasks' answers, and their number of tokens."""
     prompts = [settings.form.prompt(policy.base, task) for task in tasks]
-    rows, forward = _encode_targets(policy.base, settings, tasks, prompts), policy.forward(train=False)
+    rows, forward = encode_targets(policy.base, settings, tasks, prompts), policy.forward(train=False)
     with torch.no_grad():
         loss = -sum(float(part.logprobs(forward).sum()) for part in rows.split(forward, "score"))
     return loss, int(rows.completion_mask.sum())
 
 
-def _encode_targets(
+def encode_targets(
     base: Base, settings: GRPOSettings, tasks: Sequence[Task], prompts: Sequence[Prompt]
 ) -> TextRows:
     """Tokenize the prompts with their tasks' gold answers, masking answer tokens beyond `max_new_tokens`."""

@@ -34,6 +34,7 @@ WARM_START_STEPS = 16
 TYPICAL_TOKENS = 55  # of an episode with two calls; also the decoding steps of a batch
 DISTINCT_TOKENS = 10  # that each further episode of a group adds, since equal ones are computed once
 DENSITY = 0.25
+REWARD_WEIGHT = 0.9  # the general 0.3 changes the share of a kind by only a few points
 _LIMITS = tuple(field.name for field in list_fields(Limits))
 
 
@@ -48,7 +49,7 @@ class Environments(Source):
         *_LIMITS,
     )
     load_arguments = ("env", "tools")
-    min_steps = 36
+    min_steps = 30
 
     def detect(self, paths: Sequence[str], options: Values) -> bool:
         return bool(options.get("env") or options.get("tools"))
@@ -118,10 +119,14 @@ class Environments(Source):
             "learning_rate": 6e-4,
             "temperature": 0.8,
             "scale_rewards": "none",  # or the penalty alone, scaled up, would teach giving up
+            "objective": "likelihood",
+            "explore": 0 if plan.recipe.tasks.thinking else 3,  # a given call would skip the reasoning
         }
         learner |= {"supervised": 0, "kl": 0.0, "kl_correction": False, "kl_reference": "base"}
         learner |= {"samples": 8, "normalization": "token", "truncation_penalty": 0.2, "schedule": schedule}
         values: Values = {"learner": learner, "tasks": {"order": "random"}}
+        if plan.recipe.reward.name == "shared" and "reward.use" not in plan.keys:
+            values["reward"] = {"name": "shared", "weight": REWARD_WEIGHT}
         if general["exchange"]["selection"]["name"] == "topk":
             values["exchange"] = {"selection": {"name": "topk", "density": DENSITY}}
         return values
@@ -147,7 +152,7 @@ class Environments(Source):
         return [f"{name:<10} {printable(text, 400)}" for name, text in lines.items() if text]
 
     def list_constraints(self, rows: RowsOptions) -> Iterable[tuple[str, object, str]]:
-        yield "kind", rows.env or rows.tools, "needs tasks.rows.env or tasks.rows.tools"
+        yield "kind", rows.has_tools, "needs tasks.rows.env or tasks.rows.tools"
         yield "generated_tasks", rows.env and not (rows.source or rows.files), "needs an env, and no rows"
         yield (
             "kinds",

@@ -39,7 +39,12 @@ _LEADS = ("", "", "Please", "Can you", "I want to", "I would like to", "Help me"
 _LINKS = ("", "", "for", "called", "in", "from", "with", "the {name}", "the {name}", "{name}")
 _TAILS = ("", "", "", "please", "for me", "today", "right now", "next week", "at noon", "if you can")
 _RESULTS = ("{value}", "{name} {value}", "{name}: {value}", "Found {name} {value}", "{other}, {name} {value}")
-_OUTCOMES = ("Done", "ok", "{other}", "{number}", "{other}: {number}", "Saved {number}", "Not found")
+_OUTCOMES = ("Done", "ok", "{other}", "{number}", "{other}: {number}", "Saved {number}")
+_FAILURES = (
+    *("Not found", "No results", "None", "No {name} found", "Invalid {name}", "Unknown {name}"),
+    *("There is no such {name}", "{{'error': 'bad {name}'}}"),
+)
+FAILURE_RATE = 0.25
 _NOUNS = ("invoice", "room", "parcel", "ticket", "device", "contact", "course", "recipe", "vehicle", "report")
 _VERBS = ("open", "close", "update", "share", "archive", "book", "check", "send")
 
@@ -96,7 +101,10 @@ class WarmStart:
 
 
 def invent_episode(rng: random.Random, tools: Sequence[Signature]) -> tuple[str, list[tuple[Turn, str]]]:
-    """Return a request for one of the tools, and turns with their results that end in a call of it and a reply."""
+    """Return a request for one of the tools, and turns with their results that end in a call of it and a reply.
+
+    Sometimes the first call fails, and the reply follows. Otherwise a model would continue with invented values.
+    """
     chain = rng.sample(list(tools), min(len(tools), rng.choice((1, 2, 2, 2, 3))))
     mentions, calls, results = list[str](), list[Call](), list[str]()
     for tool in chain:
@@ -117,7 +125,9 @@ def invent_episode(rng: random.Random, tools: Sequence[Signature]) -> tuple[str,
     )
     request = " ".join(" ".join([rng.choice(_LEADS), purpose, *mentions, rng.choice(_TAILS)]).split())
     turns = [(Turn("", [call]), result) for call, result in zip(calls, results, strict=True)]
-    return request[:1].upper() + request[1:] + rng.choice(("", ".", "?")), [*turns, (Turn(results[-1]), "")]
+    if rng.random() < FAILURE_RATE:
+        turns = [(turns[0][0], rng.choice(_FAILURES).format(name=next(iter(calls[0]["arguments"]), "item")))]
+    return request[:1].upper() + request[1:] + rng.choice(("", ".", "?")), [*turns, (Turn(turns[-1][1]), "")]
 
 
 def invent_tools(rng: random.Random) -> list[Signature]:

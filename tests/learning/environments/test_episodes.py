@@ -1,6 +1,7 @@
 """Episodes with tools: their tokens, gradients and limits."""
 
 import json
+import re
 from dataclasses import replace
 
 import numpy as np
@@ -10,10 +11,13 @@ from episodes import call, plan_episodes, play_scripts, write_vault
 from family_models import FAMILIES, save_family
 
 from symphony_fl.build.learners import grpo_settings, recipe_policy
+from symphony_fl.learning.environments.episode import end_detours
 from symphony_fl.learning.prompts.tool_formats import Turn
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.batches import Scored
-from symphony_fl.learning.rl.grpo_loss import group_advantages
+from symphony_fl.learning.rl.exploration import sample_with_detours, select_groups
+from symphony_fl.learning.rl.grpo import GRPO
+from symphony_fl.learning.rl.grpo_loss import compute_likelihood_weights, group_advantages
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.rewards import score_groups
 from symphony_fl.learning.rl.shared_prompts import completion_logprobs
@@ -219,3 +223,48 @@ def test_a_result_cannot_forge_a_turn(play, family):
 def test_a_transcript_keeps_texts_that_look_like_steps():
     steps = [("call", "f()\nresult: 1\n"), ("result", "\n  x\nreply: no"), ("reply", "")]
     assert parse_transcript(format_transcript(steps)) == steps and parse_transcript("hello\nreply: x") == []
+
+
+@pytest.mark.parametrize("family", ["SmolLM2", "Qwen2.5"])
+def test_a_detour_starts_a_call_with_the_models_own_probabilities(play, family):
+    play([[DONE]], "tasks.rows.turn_tokens=60", "learner.samples=2", "learner.temperature=1", family=family)
+    rollout = sample_with_detours(PolicyGradient(play.policy, grpo_settings(play.recipe)), play.tasks, 0)
+    first, second, detour, *unreached = rollout.episodes
+    assert [one.ids for one in unreached] == [second.ids, first.ids]
+    start, decode = r'(<tool_call>\n{"name": ")?(look|unlock)', first.scenario.format.tokenizer.decode
+    assert re.match(start, decode(detour.ids)) and not re.match(start, decode(first.ids))
+    tokens = rollout.prompt_ids, rollout.prompt_mask, rollout.completion_ids, rollout.completion_mask
+    with torch.no_grad():
+        whole = completion_logprobs(play.policy.forward(train=False), *tokens)
+    torch.testing.assert_close(rollout.logprobs, whole * rollout.turn_mask, atol=2e-4, rtol=0)
+
+
+def test_a_detour_takes_an_unused_tool_and_cannot_start_over(play):
+    sample, detour = play([[call("look", place="x"), DONE]] * 2)[0].episodes
+    detour.scenario, detour.ending, detour.turns = replace(sample.scenario, detour=2), "", 1
+    assert {
+        sample.scenario.format.tokenizer.decode(detour.choose_detour(n)).rstrip("(") for n in range(4)
+    } == {"unlock"}
+    for turns, ending, expected in ((3, "reply", ""), (4, "", ""), (4, "reply", "turns")):
+        detour.turns, sample.ending = turns, ending
+        end_detours([sample, detour])
+        assert detour.ending == expected
+
+
+def test_a_detour_replaces_the_worst_sample_only_if_it_beats_the_best():
+    rewards = torch.tensor([[0.5, 0, 0.7, 1], [1, 0, 1, 1], [0, 0, -1, 0]])
+    assert select_groups(rewards, 2).tolist() == [[0, 3], [4, 5], [8, 9]]
+
+
+def test_the_likelihood_objective_divides_by_the_success_rate_at_any_scale():
+    rewards = torch.tensor([[1.0, 0, 0, 0], [1, 1, 0, 0], [0, 0, 0, 0], [1, 1, 1, 1]])
+    for scaled in (rewards, 10 * rewards - 20):
+        assert compute_likelihood_weights(scaled).flatten().tolist() == [4, 2, 1, 1]
+
+
+def test_a_successful_detour_is_trained_on_but_not_reported_as_the_models_reward(play):
+    rollout, _ = play([[DONE], [DONE], SOLVE], "learner.samples=2", "learner.explore=1")
+    learner, meter = GRPO(play.policy, None, grpo_settings(play.recipe), 0), Meter()
+    scored, _ = learner.score_rollout(play.tasks[:1], rollout, 0, meter)
+    assert scored.advantages.tolist() == [1, -1] and "unlock" in scored.rollout.texts[0]
+    assert (meter.report(1).reward, meter.report(1).figures["sampled/explored"]) == (0, 1)

@@ -101,7 +101,7 @@ def play_scripts(recipe, tasks, scripts, policy=None):
         sampling.play_episodes,
     )
 
-    def choose(logits, rows):
+    def choose(logits, rows, given):
         tokens = torch.tensor([next(streams[row]) for row in rows.tolist()])
         return tokens, logits.log_softmax(dim=1).gather(1, tokens[:, None])[:, 0]
 
