@@ -64,6 +64,10 @@ class LearningMonitor:
         self._check_rewards(round, metrics)
         self._check_accuracy(round, metrics)
         self._check_episodes(round, metrics)
+        if metrics.get("privacy/withheld"):
+            self.warn_once(
+                "budget", f"warning: an agent's privacy budget is spent; from round {round} it only receives"
+            )
         if metrics.get("proposals/accepted") == 0:
             self.warn_once("labels", f"note: no proposal passed the label check in round {round}")
         if metrics.get("selfplay/share", 1.0) < 1:

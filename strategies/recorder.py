@@ -35,8 +35,8 @@ DIRECT, FALLBACK = "direct/", "fallback/"  # `clients/transport/peer_to_peer.py`
 MAX_DIRECT = 1 << 40  # most bytes that an agent may report from one sender at once
 MAX_HELD_OUT = 10**9  # rows of one skill
 _AVERAGED_GROUPS = {
-    "train": (*REWARD_PREFIXES, "sampled/", "shapes/"),
-    "evaluate": ("accuracy_field/", "completions/"),
+    "train": (*REWARD_PREFIXES, "sampled/", "shapes/", "privacy/"),
+    "evaluate": ("accuracy_field/", "completions/", "audit/"),
 }
 
 
@@ -335,6 +335,8 @@ class Recorder:
             parts += [f"{name.partition('/')[2]} {metrics[name]:.3f}" for name in functions[:5]]
         if "supervised/loss" in metrics:
             parts.append(f"loss {metrics['supervised/loss']:.3f}")
+        if "privacy/epsilon" in metrics:
+            parts.append(f"epsilon {metrics['privacy/epsilon']:.2f}")
         if "sampled/length" in metrics:
             parts.append(f"{metrics['sampled/length']:.1f} tokens")
         if "accuracy/mean" in metrics and self._has_answers:

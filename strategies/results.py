@@ -23,6 +23,7 @@ from symphony_fl.learning.skills import SkillError
 from symphony_fl.learning.skills.datasets.sources import list_sample_skills
 from symphony_fl.metrics.capabilities import by_did, capability_vectors, network_figures, skill_scores
 from symphony_fl.metrics.history import History
+from symphony_fl.metrics.privacy import summarize_privacy
 from symphony_fl.metrics.regressions import describe_regressions
 from symphony_fl.metrics.validation import read_validation
 from symphony_fl.storage.completions import Completion, read_completions
@@ -63,6 +64,7 @@ def publish(
         **_compute_honest_accuracy(recipe, history),
         **_summarize_learning(recipe, history),
         **_summarize_rows(recipe, history),
+        **summarize_privacy(history),
         **(outcome or {}),
         "samples": _count_samples(recipe, history),
         "parts": parts(recipe, history),
@@ -91,7 +93,7 @@ def publish(
     if completions := read_completions(home_folder(folder, 0)):  # on devices, they stay there
         table = {"columns": Completion._fields, "data": completions}
         tracker.table(write_json(folder / "completions.json", table))
-        if any(rows.env or rows.tools for rows in recipe.tasks.rows):
+        if any(rows.has_tools for rows in recipe.tasks.rows):
             tracker.traces([row for row in completions if (row.round, row.split) == completions[-1][:2]])
     if history.rounds("evaluate"):
         if recipe.tracking.plots:
@@ -110,6 +112,8 @@ def _count_samples(recipe: Recipe, history: History) -> int:
     """Return the run's nominal total of completions and supervised rows, from the recipe and the rounds trained."""
     learner = recipe.learner
     per_step = learner.prompts * learner.samples + getattr(learner, "supervised", 0)
+    if recipe.privacy.epsilon:  # either targets or groups
+        per_step = getattr(learner, "supervised", 0) or per_step
     if is_centralized(recipe):
         return len(history.rounds("train")) * per_step
     return sum(1 for _ in history.events("train")) * learner.steps * per_step
@@ -260,8 +264,13 @@ def _summarize_expertise(recipe: Recipe, history: History) -> dict[str, dict[str
 
 
 def _publish_partitions(recipe: Recipe, folder: Path, tracker: Tracker) -> None:
-    """Plot how a simulation divides its rows among the agents. A server of devices has no rows."""
-    if recipe.autonomous or not recipe.tasks.rows or not home_folder(folder, 0).is_dir():
+    """Plot how a simulation divides its rows among the agents, unless they are private or on devices."""
+    if (
+        recipe.autonomous
+        or recipe.privacy.epsilon
+        or not recipe.tasks.rows
+        or not home_folder(folder, 0).is_dir()
+    ):
         return
     from symphony_fl.reports.partition import plot_partition  # loads matplotlib
 

@@ -31,6 +31,7 @@ from clients.protocol.report import AgentError, Report
 from symphony_fl.build.asynchrony import kept_outboxes
 from symphony_fl.build.feedback import feedback_figures, store_path, with_lessons
 from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_reward
+from symphony_fl.build.privacy import make_private, measure_spending
 from symphony_fl.build.samplers import name_reward_cells
 from symphony_fl.config.learning import SharedRewardOptions
 from symphony_fl.config.options import Recipe
@@ -318,6 +319,8 @@ class Agent(BaseAgent):
         learner = with_lessons(
             tasks, self.recipe, self.policy, self.number, self.initial, self.feedback, self.key
         )
+        if is_private := bool(self.recipe.privacy.epsilon):
+            learner = make_private(learner, self.recipe, self.number, self.home.identity, self._run)
         optimizer = self.kept("optimizer/")
         if optimizer:
             learner.load_state(optimizer)
@@ -334,6 +337,10 @@ class Agent(BaseAgent):
         self.state.adapter = trained if scale == 1 else origin + np.float32(scale) * (trained - origin)
         self.metrics |= self.trace.learnt(round, self.state.adapter - start)
         self.state.arrays |= marks | {f"optimizer/{name}": array for name, array in learner.state().items()}
+        if is_private:
+            del self.metrics["seconds/learn"]  # it grows with the batch
+            self.metrics |= measure_spending(self.recipe, self.home.identity, self._run, steps - report.steps)
+            return {"num-examples": 1.0}
         self.record(report)
         self.metrics |= compared(self.state, report.attempts)
         self._store_episodes(report, round)
@@ -360,7 +367,7 @@ class Agent(BaseAgent):
 
         The change becomes part of the round's update. It is marked as used in `marks`, which the caller must commit.
         """
-        if self.recipe.strategy.name == "isolated":
+        if self.recipe.strategy.name == "isolated" or self.recipe.privacy.epsilon:  # the gain has no noise
             return start
         runs = [self._run, "" if self.state.round else self.recipe.adapter.earlier_run]
         gain = take_gain(self.home.identity, runs, marks)

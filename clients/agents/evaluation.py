@@ -13,6 +13,7 @@ from pathlib import Path
 
 import numpy as np
 
+from clients.agents.audit import audit_adapter
 from clients.agents.earlier_task import evaluate_earlier_task
 from clients.agents.greedy_answers import BATCH as BATCH
 from clients.agents.greedy_answers import Answers, answer_tasks
@@ -41,6 +42,8 @@ def evaluation(
     training, `loss/held_out` is the cross-entropy per token of the rows' answers.
     """
     metrics = validate_adapter(policy, recipe, round, folder)
+    # A peer holds the last adapter, whichever is exported.
+    audit = audit_adapter(policy, recipe) if round and not number and recipe.privacy.canaries else {}
     if metrics and (best := read_best_adapter(folder)) is not None:
         _export_adapter(policy, folder / LAST_ADAPTER)
         policy.set(best.adapter)
@@ -49,7 +52,7 @@ def evaluation(
     tasks, with_loss = held_out_tasks(recipe), round > 0 and recipe.has_targets
     answers = answer_tasks(policy, recipe, tasks, recipe.learner.max_new_tokens, shared, with_loss=with_loss)
     accuracies, solved = _summarize_answers(answers, recipe, number)
-    metrics |= accuracies | {"seconds/evaluate": time.perf_counter() - start}
+    metrics |= accuracies | audit | {"seconds/evaluate": time.perf_counter() - start}
     write_curve(folder, (metrics["confidence/offset"], metrics["confidence/slope"]))
     if sample := answers.sample_completions(round, "test", recipe.tracking.completions):
         store_completions(folder, sample)

@@ -70,6 +70,7 @@ from symphony_fl.edge.membership import FOUND, REVOKE
 from symphony_fl.edge.society import EVENT, USER_WORDS, answer_user
 from symphony_fl.errors import new_reference, printable, told
 from symphony_fl.learning.model.checkpoint_options import add_cached_commits
+from symphony_fl.learning.privacy.budget import read_budget
 from symphony_fl.mesh.endpoint import Endpoint, open_device_endpoint
 from symphony_fl.refusals import Refusal
 from symphony_fl.storage.folders import locked
@@ -349,7 +350,8 @@ def main() -> None:
     bindings = read_bindings(options.device)
     set_bindings(bindings)
     set_local_resources(replace(read_resources(options.device), at_once=1), private=True)
-    allowed = Allowed(add_cached_commits(options.model), frozenset(options.source), bindings)
+    unit = read_budget(options.device).required_unit
+    allowed = Allowed(add_cached_commits(options.model), frozenset(options.source), bindings, unit)
     AgentProcess(options.device.resolve(), options.number, endpoint, allowed).serve()
 
 

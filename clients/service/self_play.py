@@ -57,7 +57,7 @@ class SelfPlay:
     Attributes
     ----------
     recipe : the run's recipe without communication
-    is_possible : whether the run has trained on tasks and exported an adapter
+    is_possible : whether the run has trained on tasks and exported an adapter, and has no privacy budget to use up
     is_run_complete : whether the device has trained the run's last round
     """
 
@@ -70,7 +70,8 @@ class SelfPlay:
         state = source.load()
         round = 0 if state is None else state.round
         self.is_possible = (
-            bool(round and recipe.learner.steps) and (source.folder / "adapter" / CONFIG).exists()
+            bool(round and recipe.learner.steps and not recipe.privacy.epsilon)
+            and (source.folder / "adapter" / CONFIG).exists()
         )
         self.is_run_complete = round >= recipe.rounds
         self._agent: Agent | None = None

@@ -35,6 +35,7 @@ ARMS = {
     "without GRPO": "learner.supervised_weight=100",  # Adam cancels the scale, so GRPO keeps 1 % of its weight
     "isolated": "strategy=isolated",
     "local reward": "reward=local",
+    "invented cells": "tasks.rows.cells=invented",
     "own writer": "tasks.rows.writer=self",
 }
 COMMON = "tasks.held_out=1", "limits.minutes=100000"  # the length is planned without them

@@ -23,6 +23,7 @@ from symphony_fl.build.generalization import check_generalization
 from symphony_fl.build.learning_checks import check_grpo_options, check_memory, check_reward, check_selfplay
 from symphony_fl.build.local_data import localize_recipe
 from symphony_fl.build.preflight import preflight
+from symphony_fl.build.privacy import check_privacy
 from symphony_fl.build.resources import InsufficientMemoryError
 from symphony_fl.build.task_checks import check_rows, check_tasks
 from symphony_fl.build.validation_checks import check_validation
@@ -79,6 +80,7 @@ def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
         parse_memory(recipe.limits.memory)
     except ValueError as error:
         raise RecipeError(f"limits.memory = {recipe.limits.memory!r:.80}: {error}") from None
+    check_privacy(recipe, local=local)
     check_rows(localize_recipe(recipe))
     tasks = recipe.tasks if local else recipe.tasks.model_copy(update={"sources": [], "tests": []})
     try:

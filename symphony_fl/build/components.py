@@ -97,7 +97,10 @@ def build_row_skill(recipe: Recipe, options: RowsOptions, agent: int = 0) -> Pro
         chat_stop=tuple(rows.stop),
         files=tuple(rows.files),
         labels=tuple(rows.labels),
-        has_levels=rows.levels == "auto",
+        has_levels=rows.levels == "auto"
+        and not recipe.privacy.epsilon,  # an unknown label would fail visibly
+        keeps_duplicates=bool(recipe.privacy.epsilon),
+        canaries=recipe.privacy.canaries,
         partition=Partition() if rows.partition == "none" else partition,
         rewards=RewardFunctions(tuple(rows.rewards), weights) if rows.rewards else None,
         reward_range=tuple(rows.reward_range),

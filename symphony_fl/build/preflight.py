@@ -17,6 +17,7 @@ from symphony_fl import registry
 from symphony_fl.build.components import build_row_skill, install_sources
 from symphony_fl.build.feedback_checks import check_feedback_file
 from symphony_fl.build.local_data import localize_rows
+from symphony_fl.build.privacy import check_units
 from symphony_fl.build.resources import check_local_memory
 from symphony_fl.build.sources import (
     Report,
@@ -115,6 +116,8 @@ def _check_all_rows(recipe: Recipe, report: Report) -> None:
             for agent in range(len(skill.files) or 1):
                 _check_rows(recipe, replace(skill, agent=agent), model, report)
             _check_thinking(recipe, skill, model, report)
+            if recipe.privacy.epsilon or recipe.privacy.canaries:
+                check_units(recipe, skill, report)
     except SkillError as error:
         raise LocalRecipeError(
             str(error), "tasks.rows: this device's data cannot be used; see its log"
@@ -134,8 +137,11 @@ def _warn_about_settings(recipe: Recipe, report: Report) -> None:
     pretrained = registry.get_model_spec(recipe.model.name).pretrained
     is_amplified = recipe.gossips and not getattr(recipe.exchange.rule, "match_rate", True)
     is_steady = getattr(recipe.learner, "supervised", 0) and not is_amplified
-    if pretrained and rate >= (
-        MAX_SUPERVISED_RATE if is_steady else LearnerOptions.model_fields["learning_rate"].default
+    if (
+        pretrained
+        and not recipe.privacy.epsilon
+        and rate
+        >= (MAX_SUPERVISED_RATE if is_steady else LearnerOptions.model_fields["learning_rate"].default)
     ):
         report(
             f"warning: learner.learning_rate = {rate} suits the bundled toy model and can ruin {recipe.model.name}; "

@@ -142,9 +142,9 @@ def plan_serving(recipe: Recipe, owner: Resources) -> Resources:
 def collect_resource_metrics(recipe: Recipe) -> dict[str, float]:
     """Return `resources/threads`, `resources/memory_budget` and `resources/peak_memory` (bytes) of this process.
 
-    The result is empty on a joined device, whose resources are private.
+    The result is empty on a joined device, whose resources are private, and in a private run.
     """
-    if _private:
+    if _private or recipe.privacy.epsilon:
         return {}
     import torch
 

@@ -116,6 +116,12 @@ class Source:
     def check_recipe(self, recipe: Recipe) -> None:
         """Raise RecipeError unless the recipe's other sections suit this kind. Reads no data."""
 
+    def check_privacy(self, recipe: Recipe) -> None:
+        """Raise RecipeError unless each task comes from one row alone, as `privacy.epsilon` and canaries need."""
+        raise RecipeError(
+            f"--epsilon and --audit: need tasks that each come from one row, unlike those of {self.noun}"
+        )
+
     def check_proposer(self, recipe: Recipe) -> None:
         """Raise RecipeError unless the recipe suits its `selfplay`, which is one of `proposers`."""
 

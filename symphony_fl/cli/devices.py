@@ -31,6 +31,12 @@ Direct = Annotated[
         help="UDP listen address for other devices (default: any port, all interfaces).",
     ),
 ]
+PrivacyUnit = Annotated[
+    str | None,
+    typer.Option(
+        metavar="COLUMN", help="Column whose rows --epsilon protects together, such as a patient's."
+    ),
+]
 Announce = Annotated[
     str,
     typer.Option(
@@ -189,6 +195,13 @@ def up(
         list[str] | None,
         typer.Option(metavar="[NAME=]FILE.py", help="Private tools for the skill NAME. Repeatable."),
     ] = None,
+    epsilon: Annotated[
+        float | None,
+        typer.Option(
+            metavar="E", help="Privacy budget of this device over all runs. It is remembered; 0 removes it."
+        ),
+    ] = None,
+    privacy_unit: PrivacyUnit = None,
 ) -> int:
     """Join a run of `train --peers`, or connect this device to a network until stopped."""
     from symphony_fl.config.bindings import Bindings
@@ -229,14 +242,28 @@ def up(
         if is_peer:
             from symphony_fl.cli.peers import follow_run, join_run
 
-            peer = Device(folder, 0, "", None, False, *options, cpu_share, self_play)
+            peer = Device(
+                folder, 0, "", None, False, *options, cpu_share, self_play, None, epsilon, privacy_unit
+            )
             return follow_run(join_run(join, peer, needs, partial(parse_skill_bindings, inputs), yes=yes))
         number, superlink, root, register = _accept_invitation(folder, join)
     if not (superlink or join or no_server) or number is None:
         raise typer.BadParameter(
             "is required unless both --superlink and --number are given", param_hint="--join"
         )
-    joined = Device(folder, number, superlink, root, insecure, *options, cpu_share, self_play, register)
+    joined = Device(
+        folder,
+        number,
+        superlink,
+        root,
+        insecure,
+        *options,
+        cpu_share,
+        self_play,
+        register,
+        epsilon,
+        privacy_unit,
+    )
     return 128 + device_up(joined, needs, _print_line)
 
 

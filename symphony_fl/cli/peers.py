@@ -20,7 +20,15 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import load_recipe, recipe_from_json
 from symphony_fl.config.rows import MAX_LABELS
 from symphony_fl.data.names import list_names
-from symphony_fl.edge.device import Device, Needs, check, check_options, choose_resources
+from symphony_fl.edge.device import (
+    Device,
+    Needs,
+    check,
+    check_options,
+    choose_resources,
+    lock_device,
+    update_budget,
+)
 from symphony_fl.edge.frames import FrameError, check_place
 from symphony_fl.edge.invitations import PEERS_PREFIX, split_invitation
 from symphony_fl.edge.lobby import MAX_LABEL_LENGTH, Lobby, await_start, borrow_endpoint, can_share_label
@@ -31,6 +39,7 @@ from symphony_fl.identity.did_key import generate_private_key
 from symphony_fl.launch.flower import new_run_folder
 from symphony_fl.launch.prebuild import download_models
 from symphony_fl.launch.run_directory import AGENTS, RECIPE, check_tracking
+from symphony_fl.learning.privacy.budget import read_budget
 from symphony_fl.mesh.invitations import Manifest
 from symphony_fl.mesh.joining import Joiner
 from symphony_fl.reports.tables import summary_table
@@ -63,10 +72,18 @@ def found_run(request: TrainRequest, device: Device, folder: Path | None, *, dry
             _say,
         )
         invitations = lobby.serve(endpoint, did)
-        inputs = " --data FILE" * (not rows.generated_tasks) + "".join(
-            f" {flag} {shlex.quote(entry)}"
-            for flag, entries in (("--reward", rows.rewards), ("--env", [rows.env]), ("--tools", rows.tools))
-            for entry in filter(None, entries)
+        inputs = (
+            " --data FILE" * (not rows.generated_tasks)
+            + " --test PUBLIC_FILE" * bool(recipe.privacy.epsilon)
+            + "".join(
+                f" {flag} {shlex.quote(entry)}"
+                for flag, entries in (
+                    ("--reward", rows.rewards),
+                    ("--env", [rows.env]),
+                    ("--tools", rows.tools),
+                )
+                for entry in filter(None, entries)
+            )
         )
         _say("\nSend each other member one of these secret commands. FILE is their own data.")
         for invitation in invitations:
@@ -149,7 +166,11 @@ def _prepare_device(device: Device, needs: Needs) -> Device:
     except FrameError as error:
         raise EdgeError(f"--device: {error}") from None
     set_local_resources(replace(choose_resources(device, needs), at_once=1))
-    return replace(device, folder=folder)
+    if (device.epsilon, device.privacy_unit) != (None, None):
+        with lock_device(folder):
+            update_budget(replace(device, folder=folder))
+    # Resuming the run must not restore a budget that the owner has changed since.
+    return replace(device, folder=folder, epsilon=None, privacy_unit=None)
 
 
 def _check_name(name: str) -> str:
@@ -187,7 +208,8 @@ def _allow_task(device: Device, recipe: Recipe) -> Device:
         raise EdgeError(
             f"{model}: the model is a folder on the founder's machine; copy it to the same path here"
         )
-    Allowed(frozenset([model]), frozenset(device.sources), device.bindings).check(recipe)
+    unit = read_budget(device.folder).required_unit
+    Allowed(frozenset([model]), frozenset(device.sources), device.bindings, unit).check(recipe)
     return replace(device, models=[model])
 
 

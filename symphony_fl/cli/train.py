@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from symphony_fl.cli.arguments import InProcess, OnNetwork, ResultFile, check_folder
-from symphony_fl.cli.devices import Announce, DeviceDirectory, Direct
+from symphony_fl.cli.devices import Announce, DeviceDirectory, Direct, PrivacyUnit
 from symphony_fl.cli.runs import _check_place, _run_one
 
 
@@ -145,6 +145,17 @@ def train(
         list[str] | None,
         typer.Option(metavar="FILE", help="Python file whose functions are tools. Repeatable."),
     ] = None,
+    epsilon: Annotated[
+        float | None,
+        typer.Option(
+            metavar="E", help="Differential privacy of each agent's rows, such as 8; lower is stricter."
+        ),
+    ] = None,
+    privacy_unit: PrivacyUnit = None,
+    audit: Annotated[
+        bool,
+        typer.Option("--audit", help="Plant made-up rows, and report whether a peer's adapter reveals them."),
+    ] = False,
 ) -> int:
     """Train a model on your data with gossiping agents."""
     words = words or []
@@ -161,6 +172,7 @@ def train(
     from symphony_fl.launch.flower import new_run_folder
     from symphony_fl.launch.resources import plan_resources, report_resources
     from symphony_fl.training.plan import TrainRequest, check_new_folder, plan_training, save_recipe
+    from symphony_fl.training.privacy import add_privacy_overrides
 
     folder = None if run_dir is None else Path(run_dir).expanduser().resolve()
     if folder is not None:
@@ -177,6 +189,7 @@ def train(
             if any(word.startswith(f"{key}=") for word in overrides):
                 raise typer.BadParameter(f"sets {key}, which is also given; remove one", param_hint=flag)
             overrides.append(f"{key}={value}")
+    overrides = add_privacy_overrides(overrides, epsilon, privacy_unit or "", audit=audit)
     if max_new_tokens is not None:  # the dataset's own limit would cap it
         overrides.insert(0, f"tasks.rows.max_new_tokens={max_new_tokens}")
     rows = {

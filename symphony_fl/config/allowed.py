@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field
+from pathlib import PurePath
 
 from symphony_fl import registry
 from symphony_fl.config.bindings import Bindings
@@ -33,11 +34,13 @@ class Allowed:
     models : further values of `model.name`; `NAME@REVISION` for a recipe with `model.revision`
     sources : entries of `tasks.sources` and other data that a recipe may name, word for word
     bindings : the owner's data and reward functions, which replace those of the recipe
+    privacy_unit : the owner's unit of privacy, empty for a row; None if the owner has set no budget
     """
 
     models: frozenset[str] = frozenset()
     sources: frozenset[str] = frozenset()
     bindings: Bindings = field(default_factory=Bindings)
+    privacy_unit: str | None = None
 
     def check(self, recipe: Recipe) -> None:
         """Check a received recipe's model, data and reward code against the allowlist, without looking at any file.
@@ -63,7 +66,7 @@ class Allowed:
         for rows in recipe.tasks.rows:
             self._check_data(rows)
             self._check_rewards(rows)
-            if (rows.env or rows.tools) and rows.name not in {*self.bindings.env, *self.bindings.tools}:
+            if rows.has_tools and rows.name not in {*self.bindings.env, *self.bindings.tools}:
                 raise RecipeError(
                     "tasks.rows.env: a device runs only the environment and tools that its owner names "
                     f"(symphony up --env {rows.name}=FILE.py:CLASS, or --tools {rows.name}=FILE.py)"
@@ -83,6 +86,7 @@ class Allowed:
             )
         if not used.isdisjoint(self.bindings.data):
             _check_rows_stay_local(recipe)
+        self._check_privacy(recipe)
         feedback = getattr(recipe.feedback, "source", None)
         files = [f"feedback={feedback.path}"] if isinstance(feedback, FileOptions | RunSourceOptions) else []
         files += (
@@ -95,6 +99,26 @@ class Allowed:
                 raise RecipeError(
                     f"tasks.sources: {entry!r}: is not allowed on this device; its owner can allow it "
                     "(symphony up --source ENTRY)"
+                )
+
+    def _check_privacy(self, recipe: Recipe) -> None:
+        """Reject a run outside the owner's budget, and a private one that would publish scores on private rows."""
+        options, unit = recipe.privacy, self.privacy_unit
+        if options.canaries:
+            raise RecipeError("privacy.canaries (--audit): needs a simulation")
+        if unit is not None and not options.epsilon:
+            raise RecipeError("privacy.epsilon: this device has a privacy budget, so the run needs --epsilon")
+        if unit not in (None, options.unit):
+            raise RecipeError(
+                f"privacy.unit = {options.unit!r}: must equal the --privacy-unit of the device's owner"
+            )
+        for rows in map(self.bindings.apply, recipe.tasks.rows if options.epsilon else ()):
+            if not rows.test or any(
+                PurePath(one).is_relative_to(rows.test) for one in (rows.source, *rows.files)
+            ):
+                raise RecipeError(
+                    "privacy.epsilon: scores are sent without noise, so this device needs separate rows that may be "
+                    f"public (--test {rows.name}=PATH)"
                 )
 
     def _check_data(self, rows: RowsOptions) -> None:

@@ -25,6 +25,7 @@ from symphony_fl.config.learning import (
 from symphony_fl.config.limits import LimitOptions
 from symphony_fl.config.network import AdversaryOptions, GuestOptions, RingOptions
 from symphony_fl.config.option import Chosen, ComponentOptions, Options, option
+from symphony_fl.config.privacy import PrivacyOptions
 from symphony_fl.config.strategy import (
     AsyncGossipOptions,
     AutonomousOptions,
@@ -34,7 +35,7 @@ from symphony_fl.config.strategy import (
 )
 from symphony_fl.config.tracking import EXPERIMENT as EXPERIMENT
 from symphony_fl.config.tracking import TrackingOptions as TrackingOptions
-from symphony_fl.config.versions import VERSION, dump_stable
+from symphony_fl.config.versions import ADDED, VERSION, dump_stable
 
 MAX_INVITED = 128
 
@@ -80,6 +81,7 @@ class Recipe(Options):
         "communication graph; unused by isolated, fedavg and centralized",
     )
     exchange: ExchangeOptions = option(ExchangeOptions(), "update exchange; unused by isolated and fedavg")
+    privacy: PrivacyOptions = option(PrivacyOptions(), "differential privacy of the agents' rows")
     adversary: AdversaryOptions = option(AdversaryOptions(), "Byzantine agents for robustness experiments")
     clock: Annotated[ComponentOptions, Chosen("clocks")] = option(
         VirtualClockOptions(), "virtual or wall-clock timing of rounds"
@@ -130,7 +132,7 @@ class Recipe(Options):
         The metrics python and reward have no such answers, and under sql many queries are right.
         """
         usable = [rows for rows in self.tasks.rows if rows.metric not in ("python", "reward", "sql")]
-        return sum(not (rows.env or rows.tools) for rows in usable) == len(self.tasks.skills)
+        return sum(not rows.has_tools for rows in usable) == len(self.tasks.skills)
 
     @property
     def gossips(self) -> bool:
@@ -224,6 +226,9 @@ class Recipe(Options):
             update={"rounds": stored.rounds, "tracking": stored.tracking, "limits": stored.limits}
         )
         return self.identity == stored.identity and unchanged.digest == stored.digest
+
+
+ADDED[Recipe] = {"privacy": {}}  # here, because `versions.py` cannot import this module
 
 
 def _dump_json(values: dict[str, Any]) -> str:

@@ -126,6 +126,9 @@ class RowsOptions(Options):
         "generated questions about a database; composed adds nested queries, set operations and HAVING, leaves the "
         "joins to a program, and needs `candidates`",
     )
+    cells: Literal["real", "invented"] = option(
+        "real", "cells of a database in training; invented: made-up ones under the real schema"
+    )
     candidates: int = option(
         0,
         "queries per answer that are searched, completed from the schema and run, to vote by their results; "

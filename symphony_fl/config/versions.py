@@ -27,6 +27,7 @@ from symphony_fl.config.learning import (
 )
 from symphony_fl.config.limits import LimitOptions
 from symphony_fl.config.option import Options
+from symphony_fl.config.privacy import PrivacyOptions
 from symphony_fl.config.rows import RowsOptions
 from symphony_fl.config.strategy import FedAvgOptions
 from symphony_fl.config.tracking import TrackingOptions
@@ -69,6 +70,15 @@ ADDED: dict[type[Options], dict[str, Any]] = {
             "per_device_train_batch_size": 0,
             "gradient_checkpointing": False,
         }
+    },
+    PrivacyOptions: {
+        "epsilon": 0.0,
+        "delta": 1e-5,
+        "unit": "",
+        "units": 0,
+        "noise": 1.0,
+        "clip": 1.0,
+        "canaries": 0,
     },
     ExchangeOptions: {"relay": ""},
     EpidemicOptions: {"decay": 0.0, "match_rate": False},
@@ -116,6 +126,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "reveal": [],
         "grammar": "templates",
         "candidates": 0,
+        "cells": "real",
         "env": "",
         "tools": [],
         "kinds": [],

@@ -126,6 +126,10 @@ class Examples(Sequence[Example]):
             raise DataError(f"{self._table.source}: {error}") from None
         return [get_cell(self._table[index], name) for index in self._indices]
 
+    def list_numbers(self) -> list[int]:
+        """Return each example's row number. The replies of a conversation share one."""
+        return [self._table.numbers[index] for index in self._indices]
+
     def locate(self, index: int) -> str:
         """Return the location of the example at `index` for an error message, such as "row 12"."""
         return self.locate_row(self._table.numbers[self._indices[index]])

@@ -25,7 +25,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from symphony_fl.config.bindings import Bindings
@@ -41,9 +41,10 @@ from symphony_fl.edge.keys import identity, node_key
 from symphony_fl.edge.node_log import Connection, last_words, why_node_ended
 from symphony_fl.edge.notices import Notices
 from symphony_fl.edge.supervisor import Program, Supervisor, Unit
-from symphony_fl.environment import APP_FOLDER, PYTHON, build_child_environment
+from symphony_fl.environment import APP_FOLDER, PYTHON, build_child_environment, require_extra
 from symphony_fl.learning.model.free_memory import read_free_memory
 from symphony_fl.learning.model.hardware import Accelerator, is_cpu, probe_hardware
+from symphony_fl.learning.privacy.budget import Budget, read_budget, write_budget
 from symphony_fl.storage.folders import locked, write_atomically
 from symphony_fl.storage.private import EdgeError, private_folder
 
@@ -79,6 +80,7 @@ class Device:
     memory_limit : the agent's memory budget in bytes; 0 follows the run's `limits.memory`
     cpu_share, self_play : see `control.py`; None keeps the stored setting
     register : joins the network, if that is still to be done; it raises EdgeError while it fails
+    epsilon, privacy_unit : the owner's privacy budget for all runs, 0 for none; None keeps the stored setting
     """
 
     folder: Path
@@ -97,6 +99,8 @@ class Device:
     cpu_share: float | None = None
     self_play: bool | None = None
     register: Callable[[], object] | None = None
+    epsilon: float | None = None
+    privacy_unit: str | None = None
 
 
 @dataclass(frozen=True)
@@ -109,6 +113,24 @@ class Needs:
     memory: float = 1.0
     disk: float = 1.0
     accelerator: str = "none"
+
+
+def update_budget(device: Device) -> Budget:
+    """Store the owner's new privacy settings, under the device's lock, and return the budget. Raises EdgeError."""
+    stored = read_budget(device.folder)
+    limit = stored.limit if device.epsilon is None else device.epsilon
+    unit = stored.unit if device.privacy_unit is None else device.privacy_unit
+    if not 0 <= limit <= 1000 or (device.privacy_unit and not limit):
+        raise EdgeError("--epsilon: must be from 0 (no budget) to 1000, and above 0 with --privacy-unit")
+    if stored.runs and unit != stored.unit:
+        raise EdgeError(
+            f"--privacy-unit: the spending so far was counted per {stored.unit or 'row'}; use another --device folder"
+        )
+    if limit or stored.runs:
+        require_extra("privacy", ["dp_accounting"], "a privacy budget")
+    if (budget := Budget(limit=limit, unit=unit, runs=stored.runs)) != stored:
+        write_budget(device.folder, budget)
+    return budget
 
 
 def up(
@@ -145,6 +167,8 @@ def up(
         control = update_control(folder, cpu_share=device.cpu_share, self_play=device.self_play)
         if control != Control():
             say(f"{control.describe()}; change this with: symphony control")
+        if spending := update_budget(replace(device, folder=folder)).describe():
+            say(f"privacy: {spending}")
         write_bindings(folder, device.bindings)
         write_resources(folder, resources := choose_resources(device, needs))
         if models := [*device.models, *filter(is_model_writer, device.bindings.writer.values())]:

@@ -15,6 +15,7 @@ from symphony_fl.edge.supervisor import tail
 from symphony_fl.launch.autonomous_state import STOP_FILE, read_autonomous_state
 from symphony_fl.launch.progress import counted, format_age
 from symphony_fl.launch.reachability import find_server_problem
+from symphony_fl.learning.privacy.budget import read_budget
 from symphony_fl.mesh.progress import RunSummary
 from symphony_fl.storage.folders import list_run_folders
 from symphony_fl.storage.private import EdgeError
@@ -63,6 +64,7 @@ def device_status(folder: Path) -> dict[str, Any]:
     return (
         status
         | {"server": _describe_connection(folder)}
+        | ({"privacy": spending} if (spending := read_budget(folder).describe()) else {})
         | ({"refused_runs": rejections} if rejections else {})
     )
 

@@ -8,6 +8,7 @@ memory/      past attempts and their rewards, in SQLite (no torch)
 model/       the base model and its adapter
 prompts/     prompt formats and stop conditions
 rl/          GRPO and its components
+privacy/     differentially private steps and their budget
 selfplay/    the agent's own model writes its tasks
 feedback/    feedback from people and judges, and learning from it
 judges/      scores for answers that have no verifier (no torch)

@@ -10,6 +10,7 @@ from statistics import mean
 from typing import Any
 
 from symphony_fl.errors import printable
+from symphony_fl.metrics.privacy import describe_privacy
 from symphony_fl.metrics.regressions import describe_regressions
 from symphony_fl.metrics.statistics import estimate, worded
 from symphony_fl.reports.fairness import describe_unequal_work, format_busiest
@@ -103,6 +104,7 @@ def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
         ("status", result["status"]),
         *_describe_accuracy(result),
         *_describe_held_out(result),
+        *describe_privacy(result),
         ("bytes sent", f"{result['bytes_sent_per_agent']:,.0f} per agent"),
         ("bytes received", f"{result['bytes_received_per_agent']:,.0f} per agent"),
         *((part, _PARTS[part].format(**metrics)) for part, metrics in result.get("parts", {}).items()),

@@ -197,8 +197,20 @@ library_name: {"transformers" if merged else "peft"}
 {recipe.description}
 
 {origin}
-
+{_describe_guarantee(recipe)}
 {_describe_usage(recipe, base, merged=merged)}"""
+
+
+def _describe_guarantee(recipe: Recipe) -> str:
+    """Return a model card's section on differential privacy; empty without it."""
+    if not (options := recipe.privacy).epsilon:
+        return ""
+    start = ", nor the data behind the initial adapter" * bool(recipe.adapter.start)
+    return (
+        f"\n## Privacy\n\nEach agent trained with DP-SGD, spending at most ε = {options.epsilon:g} at δ = "
+        f"{options.delta:g} per `{options.unit or 'row'}`. This covers neither the evaluated rows nor the labels and "
+        f"the prompt{start}.\n"
+    )
 
 
 def _describe_usage(recipe: Recipe, base: str, *, merged: bool) -> str:

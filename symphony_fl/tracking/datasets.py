@@ -30,6 +30,8 @@ def list_datasets(recipe: Recipe) -> list[Dataset]:
     datasets = []
     for rows in recipe.tasks.rows:
         training = [*(rows.files or [rows.source]), rows.unlabelled, rows.questions]
+        if recipe.privacy.epsilon:  # a digest would confirm a guess of the rows
+            training = []
         for source, split, context in (
             *((source, rows.split, "training") for source in training),
             (rows.test, rows.test_split, "testing"),

@@ -31,6 +31,9 @@ Metric names (the paper, section 6.4, in the field's words):
                                                     says how much
     reward/local, reward/<skill>                    mean reward of the round's rollouts, any finite number
     reward_shared/<skill>                           the network's windowed, delayed, trimmed mean at this agent
+    sampled/explored                                share of the groups that an exploring episode joined
+    privacy/{epsilon,delta,withheld}                the run's spending so far; the round's steps beyond the budget
+    audit/{canaries,recovered}                      the peers' planted rows, and agent 0's right guesses
     difficulty                                      mean over the round's attempts (agents with a memory)
     proposals/{valid,duplicate,difficulty}          of self-play: shares among the proposals, mean level
     proposals/distinct                              distinct tasks among the proposals

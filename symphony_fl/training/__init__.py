@@ -4,6 +4,7 @@ api.py          the Python entry point
 plan.py         the recipe for a dataset; defaults.py: its defaults; description.py: its report
 continuation.py the settings that `--from` takes from an earlier run
 shared_task.py  the recipe and the labels of `--peers`
+privacy.py      the settings of `--epsilon`, and the plan's lines on privacy
 scaling.py      the defaults that depend on the model's size
 precision.py    the dtype and quantization that fit; doctor.py: `symphony doctor`
 length.py       the number of rounds; duration.py: their estimated time

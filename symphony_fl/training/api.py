@@ -16,6 +16,7 @@ from symphony_fl.learning.skills.reward_functions import save_definition, save_r
 from symphony_fl.learning.skills.reward_source import SourceError
 from symphony_fl.storage.folders import closed_folder, symphony_folder, write_atomically
 from symphony_fl.training.plan import TrainRequest, check_new_folder, plan_training, save_recipe
+from symphony_fl.training.privacy import add_privacy_overrides
 
 if TYPE_CHECKING:
     from datasets import Dataset
@@ -47,6 +48,9 @@ def train(
     rounds: int | None = None,
     epochs: float | None = None,
     minutes: float | None = None,
+    epsilon: float | None = None,
+    privacy_unit: str = "",
+    audit: bool = False,
     seed: int | None = None,
     in_process: bool = False,
     folder: str | Path | None = None,
@@ -76,6 +80,8 @@ def train(
     start : a run or a PEFT folder to continue from, with its labels and template where they fit the data.
     epochs, minutes : passes over the rows, and a time limit. By default one pass, cut to 25 minutes if that leaves
         enough steps for the model.
+    epsilon, privacy_unit : differential privacy of each agent's rows, or of all rows with one value in this column.
+    audit : plant made-up rows, and report whether a peer's adapter reveals them.
     rounds, seed, in_process, folder, progress : as for `run`.
 
     Raises
@@ -113,7 +119,9 @@ def train(
     }
     sources = list(map(_save_data, data if isinstance(data, list | tuple) else [data]))
     shorthands = {key: value for key, value in (("rounds", rounds), ("seed", seed)) if value is not None}
-    changes = [*_texts(overrides), *_texts(shorthands)]
+    changes = add_privacy_overrides(
+        [*_texts(overrides), *_texts(shorthands)], epsilon, privacy_unit, audit=audit
+    )
     request = TrainRequest(
         sources,
         str(model),

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from symphony_fl.build.components import build_row_skill, list_validation_tasks
 from symphony_fl.build.learners import task_form
+from symphony_fl.build.privacy import get_batch
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.paths import parse_reward_model
 from symphony_fl.config.recipe import LocalRecipeError
@@ -37,6 +38,12 @@ def describe_plan(recipe: Recipe, model: TextModel, length: str, remarks: Sequen
         "exchange": _describe_exchange(recipe),
         "self-play": getattr(recipe.selfplay, "summary", "on"),
     }
+    if recipe.privacy.epsilon:
+        method = "supervised" if getattr(learner, "supervised", 0) else f"{learner.samples} samples each"
+        settings["step"] = (
+            f"about {counted(get_batch(recipe), 'unit')}, {method}, learning rate {learner.learning_rate:g}"
+        )
+        settings["self-play"] = "off"
     if warmup := getattr(learner, "warmup", 0):
         settings["step"] += f" after {counted(warmup, 'warm-up step')}"
     if learner.kl:

@@ -117,6 +117,11 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
     reference = train(*group) / TRAINING_COST if learner.kl else 0.0
     update = train(*group) + reference + train(supervised)
     agent = learner.steps * (sample(*group) + learner.inner_epochs * update)
+    if recipe.privacy.epsilon:  # either targets, or one group at a time
+        single = sample(1, learner.samples) + train(1, learner.samples) * (
+            1 + bool(learner.kl) / TRAINING_COST
+        )
+        agent = learner.steps * (train(supervised) or learner.prompts * single)
     if getattr(learner, "supervise", "") == "unsolved":
         agent += learner.steps * sample(supervised)
     held_out = len(held_out_tasks(recipe))

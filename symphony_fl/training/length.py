@@ -48,8 +48,8 @@ def choose_length(
     With neither rounds nor epochs, the aim is one epoch (`GENERATED_ROUNDS` without one) but at least `MIN_ROUNDS`,
     and the time is capped even if `minutes` is None. That default cap gives way to the model's minimum of steps.
     """
-    draws = _count_draws(recipe)
-    per_epoch = max(_count_rows(recipe)) / draws if draws else 1
+    draws = count_draws(recipe)
+    per_epoch = max(count_rows(recipe)) / draws if draws else 1
     wanted, note = rounds or math.ceil((epochs or 1) * per_epoch), ""
     is_default = rounds is None and epochs is None
     if is_default and get_source(recipe.tasks.rows[0]).is_generated:
@@ -90,8 +90,8 @@ def has_enough_rounds(recipe: Recipe, durations: Durations, minutes: float | Non
     """Return whether both one epoch and the time limit cover the shortest default run at the recipe's batch size."""
     rounds = max(MIN_ROUNDS, count_needed_rounds(recipe))
     has_rows = get_source(recipe.tasks.rows[0]).is_generated or max(
-        _count_rows(recipe)
-    ) >= rounds * _count_draws(recipe)
+        count_rows(recipe)
+    ) >= rounds * count_draws(recipe)
     seconds = durations.estimate_total(rounds, _choose_interval(rounds, durations))
     return has_rows and seconds <= 60 * PLANNED_SHARE * (minutes or DEFAULT_MINUTES)
 
@@ -103,7 +103,7 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
     """
     if recipe.open_ended:
         return f"open-ended, about {duration(durations.round)} per round"
-    sizes, draws = _count_rows(recipe), recipe.rounds * _count_draws(recipe)
+    sizes, draws = count_rows(recipe), recipe.rounds * count_draws(recipe)
     total = duration(durations.estimate_total(recipe.rounds, recipe.tasks.validate_every))
     total += f", at most {recipe.limits.minutes:g} min" if recipe.limits.minutes else ""
     if get_source(recipe.tasks.rows[0]).is_generated:
@@ -129,14 +129,14 @@ def count_needed_rounds(recipe: Recipe) -> int:
     return math.ceil(needed / steps) if steps else 1
 
 
-def _count_rows(recipe: Recipe) -> list[int]:
+def count_rows(recipe: Recipe) -> list[int]:
     """Return the number of training rows of each agent, including unlabelled ones under `votes` self-play."""
     skills = [build_row_skill(recipe, recipe.tasks.rows[0], agent) for agent in range(recipe.agents)]
     votes = recipe.selfplay.name == "votes"
     return [len(skill.own_rows) + (skill.count_unlabelled() if votes else 0) for skill in skills]
 
 
-def _count_draws(recipe: Recipe) -> int:
+def count_draws(recipe: Recipe) -> int:
     """Return the rows that an agent consumes per round: steps times its supervised rows, or else times its prompts."""
     learner = recipe.learner
     return learner.steps * (getattr(learner, "supervised", 0) or learner.prompts)

@@ -49,6 +49,7 @@ from symphony_fl.training.length import (
     has_enough_rounds,
 )
 from symphony_fl.training.precision import choose_precision, describe_device_memory
+from symphony_fl.training.privacy import choose_batch, choose_noise, choose_private_defaults, describe_privacy
 
 RECIPE_FILE = "recipe.yaml"
 BATCH_FACTORS = (4, 2, 1)  # on an accelerator, where a decoding step takes as long for many rows as for few
@@ -104,13 +105,21 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
         """Return the recipe of the defaults, further `layers` of them, and the user's overrides."""
         return build_recipe(reduce(partial(merged, Recipe), layers, defaults), overrides)
 
+    if is_private := bool(plan.recipe.privacy.epsilon):
+        defaults = choose_private_defaults(plan, defaults, build())
     hardware, notes = _fit_accelerator(request, source, plan, build)
+    if is_private:
+        batch = choose_batch(plan, partial(build, hardware), request.epochs, request.minutes)
+        defaults = merged(Recipe, defaults, batch)
     sizes, length, durations = _size_run(request, source, plan, partial(build, hardware))
+    if is_private:
+        sizes |= choose_noise(build(hardware, sizes))
     recipe = check_recipe(build(hardware, sizes))
     remarks = [f"note: {length.note}"] * bool(length.note) + [f"warning: {length.warning}"] * bool(
         length.warning
     )
     remarks = ([] if recipe.open_ended else remarks) + [f"note: {note}" for note in notes]
+    remarks = describe_privacy(recipe, on_devices=request.on_devices) + remarks
     summary = describe_length(recipe, durations, is_sample=request.on_devices)
     for line in (*source.describe(plan, recipe), *describe_plan(recipe, plan.model, summary, remarks)):
         report(line)
@@ -235,9 +244,10 @@ def _fit_accelerator(
     precision, notes = choose_precision(recipe, accelerators, plan.keys)
     values: Values = {"model": precision}
     sizes = recipe.learner.model_dump(include={"prompts", "supervised"})
-    for factor in (
-        () if plan.keys & {"learner.prompts", "learner.supervised"} or source.rounds else BATCH_FACTORS
-    ):
+    is_chosen = (
+        plan.keys & {"learner.prompts", "learner.supervised"} or source.rounds or recipe.privacy.epsilon
+    )
+    for factor in () if is_chosen else BATCH_FACTORS:
         values["learner"] = {key: factor * size for key, size in sizes.items()}
         candidate = build(values)
         if has_enough_rounds(candidate, estimate_durations(candidate, plan.model), request.minutes):
@@ -259,8 +269,9 @@ def _size_run(
         tasks = {"patience": 0}  # only the start and the end are compared
         recipe = build({"tasks": tasks})
         durations = replace(durations, fixed=durations.fixed + 2 * durations.validation, validation=0.0)
-    # A sample does not show the size of the devices' data.
-    is_fixed = "rounds" in keys or (not request.epochs and (request.on_devices or source.rounds))
+    # A sample does not show the size of the devices' data, and a private run fills the time with its batch.
+    has_rounds = source.rounds or recipe.privacy.epsilon
+    is_fixed = "rounds" in keys or (not request.epochs and (request.on_devices or has_rounds))
     strategy, can_stop = recipe.strategy.name, recipe.strategy.name in STOPPABLE_STRATEGIES
     if request.epochs and source.is_generated:
         raise LocalRecipeError(
@@ -268,7 +279,7 @@ def _size_run(
         )
     if request.minutes and is_fixed and not (can_stop or recipe.autonomous):
         raise LocalRecipeError(f"--minutes: strategy {strategy!r} cannot stop early; give only rounds=N")
-    needed = 0 if "rounds" in keys or source.rounds else count_needed_rounds(recipe)
+    needed = 0 if "rounds" in keys or has_rounds else count_needed_rounds(recipe)
     rounds = max(recipe.rounds, needed) if is_fixed else None
     minutes = request.minutes or (recipe.limits.minutes or math.inf if "limits.minutes" in keys else None)
     length = choose_length(recipe, durations, rounds=rounds, epochs=request.epochs, minutes=minutes)

@@ -74,7 +74,7 @@ def plan_shared_task(
         options.metric in ("exact", "match")
         and options.answer
         and options.levels == "auto"
-        and not (options.labels or options.env or options.tools)
+        and not (options.labels or options.has_tools)
     ):
         if len(answers := _count_answers(options, own["source"], options.split)) == 1:
             report("every row has the same answer; planning a classifier to which the members add labels")
@@ -130,6 +130,11 @@ def describe_task(recipe: Recipe) -> dict[str, str]:
         + ", and answers to the members' requests" * recipe.requests
         + ". Rows stay here, but updates can reveal their content",
     }
+    if (privacy := recipe.privacy).epsilon:
+        facts["shared"] = (
+            f"adapter updates with epsilon {privacy.epsilon:g}, delta {privacy.delta:g} per {privacy.unit or 'row'}, "
+            "and scores on the --test rows"
+        )
     return {topic: printable(text, 20_000) for topic, text in facts.items() if text}
 
 

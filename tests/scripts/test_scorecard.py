@@ -6,6 +6,8 @@ import pytest
 from chat_models import save_chat_model
 
 from scripts import scorecard
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.versions import fill_added_options
 from symphony_fl.examples import DATA
 from symphony_fl.training.plan import TrainRequest, plan_training
 
@@ -28,7 +30,9 @@ def test_the_recorded_settings_are_the_planned_ones(job, tmp_path):
     model = save_chat_model(tmp_path / "model", "smollm2")
     request = TrainRequest([str(file)], model, rows=rows, overrides=["tasks.held_out=4"])
     planned = scorecard.select_settings(plan_training(request, lambda line: None))
-    for record in RECORDS:
+    fill_added_options(Recipe, planned)
+    for record in scorecard.read_records():
+        fill_added_options(Recipe, record["settings"])
         if (record["job"], record["arm"]) == (job, scorecard.DEFAULTS):
             assert record["settings"] == planned
 

@@ -64,7 +64,7 @@ def play_on_devices(chat_model, tmp_path):
 
         try:
             for number, (device, own) in enumerate(zip(devices, bindings, strict=True)):
-                device.mkdir(mode=0o700)
+                device.mkdir(mode=0o700, exist_ok=True)
                 write_bindings(device, own)
                 processes.append(fork_agent(device, number, "--model", chat_model))
             assert play(recipe, tmp_path / "run", relay)["status"] == "completed"

@@ -26,9 +26,9 @@ import numpy as np
 from symphony_fl.learning.feedback.contents import Preference
 from symphony_fl.learning.feedback.records import Provenance, Record
 from symphony_fl.learning.feedback.store import FeedbackStore
-
-DELTA = 1e-5
-ORDERS = (*range(2, 64), 80, 128, 256, 512)  # integer Renyi orders are exact and fast to compute
+from symphony_fl.learning.privacy.accounting import DELTA as DELTA
+from symphony_fl.learning.privacy.accounting import ORDERS as ORDERS
+from symphony_fl.learning.privacy.accounting import Steps, compute_epsilon
 
 
 def flip_rate(epsilon: float) -> float:
@@ -46,12 +46,7 @@ def epsilon_spent(noise: float, rate: float, steps: int) -> float:
     ----------
     noise : standard deviation in units of the clipping norm.
     """
-    from dp_accounting import GaussianDpEvent, PoissonSampledDpEvent, SelfComposedDpEvent, rdp
-
-    if steps == 0:
-        return 0.0
-    event = SelfComposedDpEvent(PoissonSampledDpEvent(rate, GaussianDpEvent(noise)), steps)
-    return float(rdp.RdpAccountant(ORDERS).compose(event).get_epsilon(DELTA))
+    return compute_epsilon([Steps(noise, rate, steps)])
 
 
 _INDEX_DTYPE = np.dtype([("compared", "u8"), ("number", "i8")])

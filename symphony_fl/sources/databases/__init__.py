@@ -9,6 +9,7 @@ queries.py    the structure of a generated query, and its SQL; shapes.py: random
 phrases.py    a generated query as an English question; generator.py: checked queries of an agent's tables
 scoring.py    comparison of a completion's result with the expected one
 questions.py  an owner's questions, with their SQL or their results
+invented.py   a copy with made-up cells, for training
 answers.py    execution of an answer on the live data
 grammar/      composed questions; resolver.py: their joins and names; control.py: a check for regressions
 voting.py     the choice among queries; vocabulary.py: their words; mismatches.py, repairs.py: their mistakes

@@ -26,6 +26,7 @@ from symphony_fl.sources.databases.answers import run_query
 from symphony_fl.sources.databases.control import load_control
 from symphony_fl.sources.databases.files import stamp_database
 from symphony_fl.sources.databases.generator import Draft, Generator, divide_database
+from symphony_fl.sources.databases.invented import invent_database
 from symphony_fl.sources.databases.linking import describe_tables
 from symphony_fl.sources.databases.questions import build_row_set, load_questions
 from symphony_fl.sources.databases.reading import DEFAULT_READING, Reading
@@ -54,6 +55,7 @@ class DatabaseSkill(PromptAnswer):
     """Questions about a database. Its rows are the owner's `questions`, or else a sample of generated ones.
 
     `prompt` and `answer` name columns of `questions` and `test`. `shapes` limits the generated queries.
+    With `invents_cells`, these concern a copy with made-up cells.
     """
 
     template: str = TEMPLATE
@@ -62,6 +64,7 @@ class DatabaseSkill(PromptAnswer):
     shapes: tuple[str, ...] = ()
     reading: Reading = DEFAULT_READING
     candidates: int = 0
+    invents_cells: bool = False
     reads_source, fixed_options = True, ("metric", "template")
 
     @property
@@ -80,7 +83,8 @@ class DatabaseSkill(PromptAnswer):
     def generator(self) -> Generator:
         """The generator of this agent's tables and shapes. Raises SkillError."""
         with self._naming_errors(f"{self.path}: "):
-            shares = divide_database(self.schema, self.shapes or tuple(SHAPES), self.partition)
+            schema = invent_database(self.schema) if self.invents_cells else self.schema
+            shares = divide_database(schema, self.shapes or tuple(SHAPES), self.partition)
         return shares[self.agent % len(shares)]
 
     def load_rows(self, progress: Progress | None = None) -> RowSet:
@@ -271,9 +275,8 @@ class DatabaseSkill(PromptAnswer):
         """Return a task's database, question and expected query or result."""
         is_generated = task.difficulty != OWNER_LEVEL
         if task.example is None:
-            return Expected(
-                self.schema, self.extract_input(task.prompt), task.answer, is_generated=is_generated
-            )
+            schema = self.generator.schema if self.invents_cells else self.schema
+            return Expected(schema, self.extract_input(task.prompt), task.answer, is_generated=is_generated)
         row = task.example.columns
         with self._naming_errors():
             schema = load_schema(row["database"], self._choose_reading(task.origin))

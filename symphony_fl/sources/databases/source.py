@@ -54,7 +54,7 @@ class Databases(Source):
 
     name, noun = "databases", "a database (metric sql)"
     proposers = (QueriesOptions,)
-    own_options = ("questions", "shapes", "writer", *_INHERITED)
+    own_options = ("questions", "shapes", "writer", "cells", *_INHERITED)
     unused_options = ("documents", "labels", "layout")
     exported_options = ("name", "metric", "template", "max_new_tokens", "stop", "multiline", *_INHERITED)
     load_arguments = ("database",)
@@ -122,10 +122,21 @@ class Databases(Source):
             rows.candidates,
             "its queries leave out the joins; set tasks.rows.candidates=8, or tasks.rows.grammar=templates",
         )
+        yield (
+            "cells",
+            not rows.questions,
+            "real questions name real cells; remove --questions, or use real cells",
+        )
         are_known = len(set(rows.shapes) & set(SHAPES)) == len(rows.shapes)
         yield "shapes", are_known, f"must be distinct names among {', '.join(SHAPES)}"
         fix = "a database can be divided only by column:table or column:shape; with iid, agents share its tables"
         yield "partition", (rows.partition, rows.partition_by) in _PARTITIONS, fix
+
+    def check_privacy(self, recipe: Recipe) -> None:
+        raise RecipeError(
+            "--epsilon and --audit: a database's questions combine many rows; to train on no real cell, set "
+            "tasks.rows.cells=invented"
+        )
 
     def check_proposer(self, recipe: Recipe) -> None:
         rows = recipe.tasks.rows
@@ -149,7 +160,7 @@ class Databases(Source):
 
     def build_skill(self, recipe: Recipe, rows: RowsOptions, **fields: Any) -> DatabaseSkill:
         fields["template"] = rows.template or choose_template(chat=recipe.tasks.prompt == "chat")
-        fields["candidates"] = rows.candidates
+        fields |= {"candidates": rows.candidates, "invents_cells": rows.cells == "invented"}
         return DatabaseSkill(
             questions=rows.questions, shapes=tuple(rows.shapes), reading=_build_reading(rows), **fields
         )

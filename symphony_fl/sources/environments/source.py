@@ -184,6 +184,10 @@ class Environments(Source):
             if not is_valid:
                 raise RecipeError(f"{key}: for an environment or tools, it {fix}")
 
+    def check_privacy(self, recipe: Recipe) -> None:
+        if recipe.tasks.rows[0].generated_tasks:
+            raise RecipeError("--epsilon and --audit: concern rows, but this environment generates its tasks")
+
     def check_data(self, recipe: Recipe, rows: RowsOptions, skill: EnvironmentSkill, report: Report) -> None:
         """Judge an episode without calls of each kind, so that faults of `reset` and the rewards show early."""
         from symphony_fl.learning.model.text_model import load_text_model

@@ -97,6 +97,9 @@ class Rows(Source):
         inherited = inheritance.describe_inheritance(plan.earlier, rows, plan.profile) if plan.earlier else []
         return describe_data(plan.profile, rows) + inherited
 
+    def check_privacy(self, recipe: Recipe) -> None:
+        pass
+
     def check_proposer(self, recipe: Recipe) -> None:
         options, metrics = recipe.selfplay, {rows.metric for rows in recipe.tasks.rows}
         assert isinstance(options, VotesOptions | PromptsOptions)

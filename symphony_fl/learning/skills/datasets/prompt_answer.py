@@ -67,6 +67,8 @@ class PromptAnswer:
     check_roles : finds the conversations that the model's chat template rejects, which are skipped.
     skips_reasoning : close a reasoning block that the chat template opens, because the targets have no reasoning.
     unlabelled : a file of further rows, whose answers are unknown.
+    keeps_duplicates : train on every row of a prompt, so that no row displaces another.
+    canaries : made-up rows that are added to each training file.
     """
 
     name: str
@@ -98,6 +100,8 @@ class PromptAnswer:
     check_roles: RoleCheck | None = None
     skips_reasoning: bool = False
     unlabelled: str = ""
+    keeps_duplicates: bool = False
+    canaries: int = 0
     reads_source: ClassVar[bool] = False  # a request's prompt and answer show the agent's private data
     runs_tools: ClassVar[bool] = False  # a completion is the transcript of an episode
     fixed_options: ClassVar[tuple[str, ...]] = ()  # that `symphony eval` cannot change
@@ -477,11 +481,12 @@ class PromptAnswer:
             config,
             *mapping,
             self.metric,
-            deduplicate,
+            deduplicate and not self.keeps_duplicates,
             self.layout,
             self.labels,
             every_reply,
             self.check_roles,
+            self.canaries if deduplicate else 0,
         )
 
     def _read(self, source: RowSource, progress: Progress | None) -> RowSet:

@@ -16,9 +16,10 @@ import numpy as np
 
 from symphony_fl.data.examples import Example, Examples, RoleCheck, load_examples
 from symphony_fl.data.partitions import partition_rows
-from symphony_fl.data.tables import DataError, Table, list_data_files
+from symphony_fl.data.tables import DataError, Table, list_data_files, read_table
 from symphony_fl.learning.skills.answers import check_answer
 from symphony_fl.learning.skills.base import RESERVED_ONE_IN
+from symphony_fl.learning.skills.datasets.canaries import plant_canaries
 
 LENGTH_LEVELS = (32, 64, 128, 256, 512, 1024, 2048)
 """Input lengths, in characters, that separate the levels of rows without labels."""
@@ -45,6 +46,7 @@ class RowSource:
     labels: tuple[str, ...] = ()
     every_reply: bool = True
     check_roles: RoleCheck | None = None
+    canaries: int = 0
 
 
 @dataclass(frozen=True)
@@ -59,10 +61,11 @@ class Partition:
 
 
 class RowSet:
-    """Examples that can be looked up by prompt."""
+    """Examples that can be looked up by prompt. `decoys` holds each canary's other answer, by row number."""
 
     def __init__(self, examples: Examples) -> None:
         self.examples = examples
+        self.decoys: dict[int, str] = {}
 
     @cached_property
     def _order(self) -> np.ndarray:
@@ -121,10 +124,10 @@ def load_row_set(
         table = Table(source.path)
         if (rows := read(str(Path(source.path).expanduser())) if read else None) is not None:
             table.extend(enumerate(rows, start=1))
-        examples = load_examples(
-            source.path if rows is None else table,
-            split=source.split,
-            config=source.config,
+        else:
+            table = read_table(source.path, split=source.split, config=source.config, progress=progress)
+        load = partial(
+            load_examples,
             prompt=source.prompt,
             answer=source.answer,
             template=source.template,
@@ -140,7 +143,9 @@ def load_row_set(
         )
         if len(_loaded) == _CACHED:
             del _loaded[next(iter(_loaded))]
-        _loaded[key] = RowSet(examples)
+        decoys = plant_canaries(table, load, source.canaries, source.labels) if source.canaries else {}
+        _loaded[key] = RowSet(load(table))
+        _loaded[key].decoys = decoys
     return _loaded[key]
 
 
@@ -179,6 +184,8 @@ def split_rows(
     if partition.method != "iid" and not (partition.column or rows.examples.answer_column):
         raise DataError(f"a {partition.method} partition of rows without answers needs partition_by")
     values = rows.list_values(partition.column)
+    # Canaries come last. They go to the auditor's peers in turn, since a partition by answer would bias its guesses.
+    trainable, canaries = np.split(trainable, [len(trainable) - len(rows.decoys)])
     shares = partition_rows(
         [values[index] for index in trainable],
         partition.agents,
@@ -186,7 +193,8 @@ def split_rows(
         concentration=partition.concentration,
         seed=partition.seed,
     )
-    return [trainable[share] for share in shares]
+    first, *others = (trainable[share] for share in shares)
+    return [first, *(np.append(share, canaries[index :: len(others)]) for index, share in enumerate(others))]
 
 
 @lru_cache(maxsize=_CACHED)

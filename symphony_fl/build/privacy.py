@@ -1,0 +1,131 @@
+"""The checks and the learner of a differentially private run. SECURITY.md lists the paths from rows to outputs."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from symphony_fl.build.allowed_values import AllowedValues, check_allowed_values
+from symphony_fl.build.components import build_row_skill
+from symphony_fl.build.sources import Report, get_source
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import LocalRecipeError, RecipeError
+from symphony_fl.environment import MissingExtraError, require_extra
+from symphony_fl.learning.privacy.accounting import Steps, compute_epsilon
+from symphony_fl.learning.privacy.budget import charge_step, read_budget
+from symphony_fl.learning.privacy.units import list_units
+from symphony_fl.learning.skills import SkillError
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+
+if TYPE_CHECKING:
+    from symphony_fl.learning.report import Learner
+
+_NO_NOISE = "it would use the rows without noise"
+_ONE_LOSS = "a private step has one loss and one pass"
+PRIVATE_VALUES: AllowedValues = {
+    "strategy.name": (
+        ("gossip", "async_gossip", "autonomous", "fedavg", "isolated"),
+        "others may send completions",
+    ),
+    "learner.name": (("grpo",), "other learners add no noise"),
+    "selfplay.name": (("none",), _NO_NOISE),
+    "reward.name": (("local",), _NO_NOISE),
+    "curriculum.name": (("uniform",), _NO_NOISE),
+    "memory.name": (("none",), _NO_NOISE),
+    "feedback.name": (("none",), "it is outside the budget"),
+    "requests": ((False,), "answers may call tools or quote data"),
+    "tasks.validation": ((0,), _NO_NOISE),
+    "tasks.order": (("random",), "each step samples the units independently"),
+    "learner.adjust_logits": ((False,), "it would use the label counts without noise"),
+    "learner.supervise": (("all",), _ONE_LOSS),
+    "learner.supervised_weight": ((1.0,), _ONE_LOSS),
+    "learner.inner_epochs": ((1,), _ONE_LOSS),
+}
+
+
+def get_batch(recipe: Recipe) -> int:
+    """Return the expected number of units in a step."""
+    return getattr(recipe.learner, "supervised", 0) or recipe.learner.prompts
+
+
+def compute_rate(recipe: Recipe) -> float:
+    """Return the probability that a step takes a unit. It comes from the recipe, since the true count is private."""
+    return min(1.0, get_batch(recipe) / recipe.privacy.units)
+
+
+def check_privacy(recipe: Recipe, *, local: bool) -> None:
+    """Raise RecipeError unless the recipe can honour its `privacy` section. Reads no data."""
+    options, tasks = recipe.privacy, recipe.tasks
+    if not options.epsilon and (idle := options.model_dump(exclude_defaults=True, exclude={"canaries"})):
+        raise RecipeError(f"privacy.{min(idle)}: has no effect without privacy.epsilon (--epsilon)")
+    if not (options.epsilon or options.canaries):
+        return
+    if len(tasks.rows) != 1 or tasks.skills != [tasks.rows[0].name] or tasks.unseen or tasks.harder:
+        raise RecipeError("privacy: needs exactly one skill, from tasks.rows")
+    get_source(rows := tasks.rows[0]).check_privacy(recipe)
+    is_simulated = bool(rows.source or rows.files) and not recipe.autonomous
+    if options.canaries and not (
+        is_simulated and recipe.agents > 1 and recipe.has_targets and not rows.rewards
+    ):
+        raise RecipeError(
+            "privacy.canaries (--audit): needs two or more simulated agents, answers, and no --reward"
+        )
+    if not options.epsilon:
+        return
+    check_allowed_values(recipe, PRIVATE_VALUES, "privacy.epsilon (--epsilon)")
+    if not options.units:
+        raise RecipeError("privacy.units: must be set to about the number of an agent's rows or units")
+    if recipe.adapter.earlier_run:
+        raise RecipeError("adapter.start: a private run cannot publish the adapter of a device's earlier run")
+    if getattr(recipe.learner, "supervised", 0) and (rows.rewards or recipe.learner.kl):
+        raise RecipeError(f"learner.supervised: must be 0 with rewards or learner.kl; {_ONE_LOSS}")
+    try:
+        require_extra("privacy", ["dp_accounting"] * local, "--epsilon")
+    except MissingExtraError as error:
+        raise LocalRecipeError(str(error), "privacy.epsilon: this device lacks the privacy extra") from None
+
+
+def check_units(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
+    """Warn if this machine's units or the run's steps do not match the plan. Raises SkillError for shared rows."""
+    options, rows = recipe.privacy, recipe.tasks.rows[0]
+    is_divided = len(set(rows.files)) >= recipe.places if rows.files else rows.partition != "none"
+    if not (is_divided or recipe.places == 1 or recipe.autonomous or skill.source != rows.source):
+        raise SkillError("privacy: agents must not share rows; give one file per agent, or a partition")
+    if not options.epsilon:
+        return
+    counts = [len(list_units(part, options.unit)) for part in skill.list_parts()]
+    if not options.units / 3 <= (mean := sum(counts) / len(counts)) <= 3 * options.units:
+        report(
+            f"warning: privacy.units is {options.units:,}, but an agent has {mean:,.0f}; the guarantee holds, but a "
+            f"step takes about {mean * compute_rate(recipe):,.0f} instead of {get_batch(recipe):,}"
+        )
+    planned = Steps(options.noise, compute_rate(recipe), recipe.rounds * recipe.learner.steps)
+    if (needed := compute_epsilon([planned], options.delta)) > options.epsilon:
+        report(
+            f"warning: {recipe.rounds} rounds would spend epsilon {needed:.3g}; agents stop training at "
+            f"{options.epsilon:g}, and then only receive"
+        )
+
+
+def make_private(learner: Learner, recipe: Recipe, agent: int, folder: Path, run: str) -> Learner:
+    """Return the private learner that replaces `learner`. It charges the budget in `folder` for `run`."""
+    from symphony_fl.learning.privacy.learner import PrivateLearner
+    from symphony_fl.learning.rl.grpo import GRPO
+
+    assert isinstance(learner, GRPO)  # ensured by check_privacy
+    options, rate = recipe.privacy, compute_rate(recipe)
+    skill = build_row_skill(recipe, recipe.tasks.rows[0], agent)
+    charge = partial(charge_step, folder, run, options.noise, rate, options.epsilon, options.delta)
+    units, is_supervised = list_units(skill, options.unit), learner.supervision is not None
+    return PrivateLearner(learner, skill, units, is_supervised, rate, options.clip, options.noise, charge)
+
+
+def measure_spending(recipe: Recipe, folder: Path, run: str, withheld: int) -> dict[str, float]:
+    """Return the metrics of a private round, of whose steps the budget did not cover `withheld`."""
+    epsilon = compute_epsilon(read_budget(folder).runs.get(run, ()), recipe.privacy.delta)
+    return {
+        "privacy/epsilon": epsilon,
+        "privacy/delta": recipe.privacy.delta,
+        "privacy/withheld": float(withheld),
+    }

@@ -1,0 +1,54 @@
+"""Renyi accounting of Poisson-sampled Gaussian steps, with Google's dp-accounting.
+
+Neighbouring datasets differ by adding or removing one unit.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterable
+from functools import lru_cache
+from typing import NamedTuple
+
+import numpy as np
+
+DELTA = 1e-5
+ORDERS = (*range(2, 64), 80, 128, 256, 512)  # integer Renyi orders are exact and fast to compute
+
+
+class Steps(NamedTuple):
+    """Steps that each take a unit with probability `rate`, and add `noise` times the clipping norm."""
+
+    noise: float
+    rate: float
+    steps: int
+
+
+def compute_epsilon(history: Iterable[Steps], delta: float = DELTA) -> float:
+    """Return the epsilon of all these steps together."""
+    if not (parts := [one.steps * _compute_divergences(one.noise, one.rate) for one in history if one.steps]):
+        return 0.0
+    from dp_accounting.rdp import compute_epsilon as convert
+
+    return float(convert(ORDERS, sum(parts), delta)[0])
+
+
+def calibrate_noise(epsilon: float, rate: float, steps: int, delta: float = DELTA) -> float:
+    """Return the least noise from 0.1, to three digits, that spends at most `epsilon`. Raises ValueError."""
+    choices = [float(f"{digits}e{power}") for power in range(-3, 2) for digits in range(100, 1000)]
+    index = bisect_left(
+        choices, True, key=lambda noise: compute_epsilon([Steps(noise, rate, steps)], delta) <= epsilon
+    )
+    if index == len(choices):
+        raise ValueError(f"no noise reaches epsilon {epsilon:g} in {steps} steps; raise it")
+    return choices[index]
+
+
+@lru_cache(maxsize=1024)
+def _compute_divergences(noise: float, rate: float) -> np.ndarray:
+    """Return one step's Renyi divergence at each of `ORDERS`."""
+    from dp_accounting import GaussianDpEvent, PoissonSampledDpEvent, rdp
+
+    return np.asarray(
+        rdp.RdpAccountant(ORDERS).compose(PoissonSampledDpEvent(rate, GaussianDpEvent(noise))).rdp
+    )

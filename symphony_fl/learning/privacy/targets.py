@@ -1,0 +1,99 @@
+"""Each unit's gradient of the cross-entropy of its answers.
+
+The fixed start of the prompts, such as a system message and a list of labels, is read once and without gradient. A
+separate gradient through it for every row would cost more than the rows themselves. That start comes from the recipe
+alone, so no row influences the gradient of another.
+
+Shapes: B rows, P prompt tokens, T completion tokens.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Iterator, Sequence
+from functools import partial
+from os.path import commonprefix
+
+import torch
+
+from symphony_fl.learning.model.adapters import Policy
+from symphony_fl.learning.model.forward import BudgetedForward
+from symphony_fl.learning.model.memory_budget import plan_memory
+from symphony_fl.learning.privacy.mechanism import Gradient, compute_record_gradients, count_records
+from symphony_fl.learning.prompts.context import prompt_tokens
+from symphony_fl.learning.rl.batches import TextRows
+from symphony_fl.learning.rl.grpo_settings import GRPOSettings
+from symphony_fl.learning.rl.micro_batches import needs_checkpointing
+from symphony_fl.learning.rl.shared_prompts import MIN_SHARED_PREFIX
+from symphony_fl.learning.rl.supervised import encode_targets
+from symphony_fl.learning.rl.token_scores import gather_logprobs, score_states
+from symphony_fl.learning.skills import Task
+from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+
+
+class TargetGradients:
+    """The gradients of `parameters` at the policy's current adapter. `prefix` holds the tokens that are read once."""
+
+    def __init__(
+        self,
+        policy: Policy,
+        settings: GRPOSettings,
+        parameters: Sequence[torch.nn.Parameter],
+        skill: PromptAnswer,
+    ) -> None:
+        self._policy, self._settings, self._parameters = policy, settings, parameters
+        probes = [settings.form.prompt(policy.base, skill.request(text)) for text in ("a", "1")]
+        prefix = commonprefix(prompt_tokens(policy.base.tokenizer, [(one.text, one.whole) for one in probes]))
+        with torch.no_grad():
+            forward = policy.forward(train=True)
+            is_shared = len(prefix) >= MIN_SHARED_PREFIX and getattr(forward, "allows_gaps", False)
+            self.prefix, self._cache = list(prefix) if is_shared else [], forward.new_cache()
+            if is_shared:
+                ids = torch.tensor([prefix], device=forward.device)
+                forward.states(ids, torch.ones_like(ids), torch.ones_like(ids).cumsum(dim=1) - 1, self._cache)
+
+    def compute(self, units: Sequence[Sequence[Task]]) -> Iterator[Gradient]:
+        """Yield the units' gradients [N, *shape], several at a time and in any order."""
+        yield from self._compute_rows([tasks[0] for tasks in units if len(tasks) == 1])
+        for tasks in (tasks for tasks in units if len(tasks) > 1):
+            yield [
+                torch.cat(parts).mean(dim=0, keepdim=True)
+                for parts in zip(*self._compute_rows(tasks), strict=True)
+            ]
+
+    def _compute_rows(self, tasks: Sequence[Task]) -> Iterator[Gradient]:
+        """Yield the gradients of single rows, in passes of similar lengths."""
+        if not tasks:
+            return
+        base = self._policy.base
+        rows = encode_targets(
+            base, self._settings, tasks, [self._settings.form.prompt(base, one) for one in tasks]
+        )
+        lengths, prompts = rows.prompt_mask.sum(dim=1).tolist(), rows.prompt_ids.tolist()
+        groups: dict[int, list[int]] = {}  # by the number of shared tokens
+        for row in sorted(range(len(tasks)), key=lengths.__getitem__):
+            has_prefix = prompts[row][-lengths[row] : -1][: len(self.prefix)] == self.prefix
+            groups.setdefault(len(self.prefix) * has_prefix, []).append(row)
+        size = count_records(self._policy, rows.tokens.widths)
+        for shared, group in groups.items():
+            for selected in torch.split(torch.tensor(group, device=base.device), size):
+                loss = partial(self._compute_loss, rows[selected], shared)
+                yield compute_record_gradients(self._policy, self._parameters, len(selected), loss)
+
+    def _compute_loss(self, rows: TextRows, shared: int, forward: BudgetedForward) -> torch.Tensor:
+        """Return the summed cross-entropy of rows that start with `shared` tokens of the prefix."""
+        if not shared or needs_checkpointing(forward, rows.tokens):
+            return -rows.logprobs_apart(forward).sum()
+        prompt_ids, prompt_mask, targets, target_mask = rows.tokens
+        cache = copy.deepcopy(self._cache)
+        cache.batch_select_indices(torch.zeros_like(targets[:, 0]))
+        ids = torch.cat([prompt_ids[:, shared:], targets[:, :-1]], dim=1)
+        ones = torch.ones_like(prompt_mask[:, :shared])
+        mask = torch.cat([ones, prompt_mask[:, :-shared], target_mask[:, :-1]], dim=1)
+        states = forward.states(ids, mask, (mask.cumsum(dim=1) - 1)[:, shared:], cache)[
+            :, -targets.shape[1] :
+        ]
+        chunk = plan_memory(forward.shape, sum(rows.tokens.widths)).chunk_tokens
+        return -(
+            score_states(forward, states, targets, target_mask, gather_logprobs, chunk) * target_mask
+        ).sum()

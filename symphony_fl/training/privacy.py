@@ -1,0 +1,139 @@
+"""The settings of `symphony train --epsilon`, and the plan's lines on privacy. docs/privacy.md has the measurements."""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_right
+from collections.abc import Callable
+from statistics import fmean
+
+from symphony_fl.build.checks import check_recipe
+from symphony_fl.build.components import build_row_skill
+from symphony_fl.build.privacy import compute_rate
+from symphony_fl.build.sources import PlanContext, Values, get_source
+from symphony_fl.config.layers import merged
+from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import LocalRecipeError
+from symphony_fl.learning.privacy.accounting import calibrate_noise
+from symphony_fl.learning.privacy.units import list_units
+from symphony_fl.learning.skills import SkillError
+from symphony_fl.training.duration import estimate_durations
+from symphony_fl.training.length import DEFAULT_MINUTES, PLANNED_SHARE, count_draws, count_rows
+from symphony_fl.training.scaling import choose_scale
+
+ROUNDS = 24
+RATE = 1e-2
+MIN_BATCH = 8
+MAX_EPOCHS = 6
+DENSITY = 0.25  # noise hides the largest changes, so fewer would lose most of the signal
+CANARIES = 64
+FEW_UNITS = 300
+
+
+def add_privacy_overrides(
+    overrides: list[str], epsilon: float | None, unit: str, *, audit: bool
+) -> list[str]:
+    """Return the overrides with those that the arguments of `train` stand for. Raises LocalRecipeError."""
+    if epsilon is not None and not epsilon > 0:
+        raise LocalRecipeError(f"--epsilon {epsilon:g}: must be above 0; leave it out to train without noise")
+    added = {"privacy.epsilon": epsilon, "privacy.unit": unit}
+    for key in (item.partition("=")[0] for item in overrides):
+        if added.get(key):
+            raise LocalRecipeError(f"{key}: is also set by an argument; remove one")
+    added["privacy.canaries"] = CANARIES * audit
+    return [f"{key}={value}" for key, value in added.items() if value] + overrides
+
+
+def choose_private_defaults(plan: PlanContext, defaults: Values, plain: Recipe) -> Values:
+    """Return `defaults` without the parts that read rows outside the noisy sum. `plain` is their recipe."""
+    get_source(rows := plain.tasks.rows[0]).check_privacy(plain)
+    if plain.open_ended:
+        raise LocalRecipeError("--epsilon: a budget needs a number of rounds, not strategy.open_ended")
+    is_supervised = bool(getattr(plain.learner, "supervised", 0))
+    if is_supervised and (idle := plan.keys & {"learner.prompts", "learner.samples", "learner.temperature"}):
+        raise LocalRecipeError(
+            f"{min(idle)}: a private run on answers uses no GRPO, unless learner.supervised=0"
+        )
+    try:
+        parts = build_row_skill(plain, rows).list_parts()
+        units = fmean(len(list_units(part, plain.privacy.unit)) for part in parts)
+    except SkillError as error:
+        raise LocalRecipeError(str(error)) from None
+    learner: Values = {"steps": 1, "beta2": 0.99, "learning_rate": RATE * choose_scale(plain).rate_factor}
+    if plain.learner.name == "grpo":
+        learner |= {"adjust_logits": False, "schedule": "linear"}
+    values: Values = {
+        "rounds": ROUNDS,
+        "learner": learner | ({} if is_supervised else {"normalization": "token", "scale_rewards": "group"}),
+        "tasks": {"validation": 0, "patience": 0, "order": "random"},
+        "privacy": {"units": math.ceil(float(f"{units:.2g}"))},
+    }
+    if not plain.adapter.start:
+        values["adapter"] = {"kind": "lora_fa"}
+    if "exchange" in defaults and plain.exchange.selection.name == "topk":
+        values["exchange"] = {"selection": {"name": "topk", "density": DENSITY}}
+    off = ("memory", "curriculum", "reward", "selfplay")
+    return merged(Recipe, {key: value for key, value in defaults.items() if key not in off}, values)
+
+
+def choose_batch(
+    plan: PlanContext, build: Callable[..., Recipe], epochs: float | None, minutes: float | None
+) -> Values:
+    """Return the batch that gives `epochs`, or else the largest that fits the time. Larger ones dilute the noise."""
+    recipe = check_recipe(build())
+    key, units = "supervised" if getattr(recipe.learner, "supervised", 0) else "prompts", recipe.privacy.units
+    batch = min(
+        units, math.ceil((epochs or MAX_EPOCHS) * units / (recipe.rounds * max(1, recipe.learner.steps)))
+    )
+
+    def estimate(size: int) -> float:
+        durations = estimate_durations(
+            build({"learner": {key: size}}), plan.model, on_devices=plan.on_devices
+        )
+        return durations.estimate_total(recipe.rounds, 1)
+
+    if minutes or not epochs:
+        fitting = bisect_right(
+            range(1, batch + 1), 60 * PLANNED_SHARE * (minutes or DEFAULT_MINUTES), key=estimate
+        )
+        batch = max(fitting, 1 if minutes else min(batch, MIN_BATCH))
+    return {"learner": {key: batch}}
+
+
+def choose_noise(recipe: Recipe) -> Values:
+    """Return the least noise at which all steps fit the budget."""
+    options, steps = recipe.privacy, recipe.rounds * recipe.learner.steps
+    try:
+        return {
+            "privacy": {"noise": calibrate_noise(options.epsilon, compute_rate(recipe), steps, options.delta)}
+        }
+    except ValueError as error:
+        raise LocalRecipeError(f"--epsilon: {error}") from None
+
+
+def describe_privacy(recipe: Recipe, *, on_devices: bool) -> list[str]:
+    """Return the plan's lines on the guarantee and its limits, or on the lack of one."""
+    options, rows = recipe.privacy, recipe.tasks.rows[0]
+    if rows.cells == "invented":
+        return [f"{'privacy':<10} training uses made-up cells, so peers can learn only the schema"]
+    if not options.epsilon:
+        exposure = "the data"
+        if not (get_source(rows).is_generated or rows.generated_tasks or recipe.open_ended):
+            times = recipe.rounds * count_draws(recipe) / fmean(count_rows(recipe))
+            exposure = f"the rows, each seen about {times:.1f} times" + " in a file of this size" * on_devices
+        readers = "users of the adapter" if recipe.strategy.name == "isolated" else "peers"
+        return [f"{'privacy':<10} none: {readers} can learn {exposure}; see docs/privacy.md"]
+    evaluated = "the --test rows" if rows.test or on_devices else "the held-out tenth of the rows"
+    uncovered = [f"the scores and completions of {evaluated}", "the recipe with its labels and token limit"]
+    uncovered += ["the data behind the initial adapter"] * bool(recipe.adapter.start)
+    uncovered += ["other data that your code reads"] * bool(rows.has_tools or rows.rewards)
+    lines = [
+        f"{'privacy':<10} epsilon {options.epsilon:g}, delta {options.delta:g} per {options.unit or 'row'}: "
+        f"noise {options.noise:g} on {compute_rate(recipe):.1%} of about {options.units:,} units per agent and step",
+        f"{'public':<10} {'; '.join(uncovered)}",
+    ]
+    if on_devices:
+        lines.append("note: each device needs --test; if it has more rows than this file, set privacy.units")
+    if options.units < FEW_UNITS:
+        lines.append(f"warning: with under {FEW_UNITS} units per agent, the noise will hide most of the task")
+    return lines

@@ -1,0 +1,186 @@
+"""The gradients, noise and accounting of a private step."""
+
+import json
+from dataclasses import replace
+
+import numpy as np
+import pytest
+import torch
+
+from symphony_fl.build.components import build_row_skill
+from symphony_fl.build.learners import recipe_learner
+from symphony_fl.build.privacy import make_private
+from symphony_fl.learning.model.adapters import Policy
+from symphony_fl.learning.model.base_model import load_base
+from symphony_fl.learning.privacy import learner as private
+from symphony_fl.learning.privacy.accounting import Steps, calibrate_noise, compute_epsilon
+from symphony_fl.learning.privacy.budget import Budget, charge_step, read_budget, write_budget
+from symphony_fl.learning.privacy.mechanism import SecretGenerator, compute_noisy_sum
+from symphony_fl.learning.privacy.targets import TargetGradients
+from symphony_fl.learning.privacy.units import list_units
+from symphony_fl.learning.rl.supervised import encode_targets
+from symphony_fl.learning.skills import SkillError
+from symphony_fl.storage.versions import FormatError
+
+PRIVATE = "privacy.epsilon=8", "rounds=2"
+REWARD = """
+def score(prompts, completions, **columns):
+    if prompts[0].startswith("7 "):
+        raise ValueError("a secret")
+    return [sum(map(ord, "".join(completions))) % 7 * sum(map(ord, text)) for text in completions]
+"""
+
+
+@pytest.fixture
+def build(plan, write_tickets, tmp_path):
+    def make(*overrides, plain=True, kind="lora_fa", **rows):
+        test = write_tickets("test.csv", range(200, 206))
+        recipe = plan(
+            write_tickets(),
+            *PRIVATE,
+            "agents=1",
+            *overrides,
+            test=test,
+            prompt="" if "template" in rows else "text",
+            **rows,
+        )
+        policy = Policy(load_base(recipe.model.name), kind=kind, rank=2, alpha=4.0, plain=plain)
+        assert (policy.modules_because is None) == plain
+        start = policy.initial(0)
+        policy.set(start + np.random.default_rng(0).normal(0, 0.05, start.size).astype(np.float32))
+        return make_private(recipe_learner(recipe, policy, 0, None, {}), recipe, 0, tmp_path, "run")
+
+    return make
+
+
+def flatten(parts):
+    return torch.cat([part.flatten() for part in parts])
+
+
+@pytest.mark.parametrize("plain", [True, False])
+@pytest.mark.parametrize("template", ["{text}", "Read this ticket, and then name its topic: {text}"])
+def test_clipped_gradients_equal_those_of_opacus(build, plain, template):
+    """Opacus gets a long fixed prefix as a cache too."""
+    from opacus import GradSampleModule
+    from opacus.optimizers import DPOptimizer
+
+    learner, drawn = build(plain=plain, template=template), [0, 1, 2, 13, 104, 119]
+    policy, settings = learner.grpo.gradient.policy, learner.grpo.settings
+    prefix = TargetGradients(policy, settings, learner.parameters, learner.skill).prefix
+    assert bool(prefix) == (template != "{text}")
+    norms = [float(flatten(replace(learner, clip=1e9).sum_clipped([one])).norm()) for one in drawn]
+    learner.clip = float(np.median(norms))
+    ours = flatten(learner.sum_clipped(drawn))
+
+    tasks = list(map(learner.skill.get_task, drawn))
+    rows = encode_targets(
+        policy.base, settings, tasks, [settings.form.prompt(policy.base, one) for one in tasks]
+    )
+    pairs = [
+        (one.prompt_ids[0, len(prefix) :], one.completion_ids[0])
+        for one in (rows[n : n + 1] for n in range(6))
+    ]
+    pad = torch.nn.utils.rnn.pad_sequence
+    ids = pad(list(map(torch.cat, pairs)), True)
+    labels = pad([torch.cat([torch.full_like(prompt, -100), answer]) for prompt, answer in pairs], True, -100)
+    with torch.no_grad():
+        cache = policy.model(torch.tensor([prefix] * 6), use_cache=True).past_key_values if prefix else None
+    model = GradSampleModule(policy.model.train(), loss_reduction="sum", strict=False)
+    logits = model(ids, past_key_values=cache).logits
+    torch.nn.functional.cross_entropy(logits[:, :-1].mT, labels[:, 1:], reduction="sum").backward()
+    options = {"noise_multiplier": 0.0, "max_grad_norm": learner.clip, "expected_batch_size": 6}
+    DPOptimizer(torch.optim.SGD(learner.parameters), **options, loss_reduction="sum").pre_step()
+    torch.testing.assert_close(ours, flatten(one.grad for one in learner.parameters), rtol=1e-3, atol=1e-3)
+
+
+@pytest.mark.parametrize("kind", ["row", "column", "grpo"])
+def test_one_more_unit_moves_the_sum_by_at_most_the_bound(build, kind, tmp_path, monkeypatch):
+    (tmp_path / "reward.py").write_text(REWARD)
+    monkeypatch.setattr(private.secrets, "randbits", lambda bits: 1)
+    options = {"rewards": [f"{tmp_path}/reward.py:score"], "max_new_tokens": 8} if kind == "grpo" else {}
+    learner, rng = build("privacy.clip=0.01", **options), np.random.default_rng(0)
+    if kind == "column":
+        learner.units = [list(range(start, start + 1 + start % 3)) for start in range(0, 120, 4)]
+    for size in (0, 1, 2, 5):
+        added, *others = (8 + rng.permutation(len(learner.units) - 8))[: size + 1].tolist()
+        moved = flatten(learner.sum_clipped([*others, added])) - flatten(learner.sum_clipped(others))
+        assert float(moved.norm()) == pytest.approx(0.01, rel=1e-3)
+    if kind == "grpo":
+        assert not flatten(learner.sum_clipped([7])).any()  # its reward raises
+
+
+def test_a_step_is_not_determined_by_the_seed_and_leaves_a_alone(build):
+    learner, results = build(kind="lora"), []
+    policy, state = learner.grpo.gradient.policy, learner.state()
+    start, learner.rate = policy.get(), 0.0
+    for _ in range(2):
+        policy.set(start)
+        learner.load_state(state)
+        assert learner.improve(1, 1).steps == learner.state()["step"] == 1
+        results.append(policy.get())
+    assert not np.array_equal(*results)
+    assert (results[0] != start).sum() == sum(one.numel() for one in learner.parameters) < start.size
+
+
+def test_sampling_and_noise_have_their_distributions():
+    """Each bound is over six standard errors."""
+    drawn = []
+
+    def sum_clipped(indices):
+        drawn.extend(indices)
+        return [torch.ones(400, 500)]
+
+    (total,) = compute_noisy_sum(sum_clipped, 100_000, 0.1, 3.0, SecretGenerator())
+    assert len(drawn) == pytest.approx(10_000, abs=600)
+    assert (float(total.mean()), float(total.std())) == pytest.approx((1, 3), abs=0.05)
+    assert float(((total - 1).abs() > 6).float().mean()) == pytest.approx(0.0455, abs=0.003)
+
+
+def test_calibrated_noise_is_the_least_that_opacus_accepts():
+    from opacus.accountants import RDPAccountant
+
+    accountant, noise = RDPAccountant(), calibrate_noise(3, 0.05, 40)
+    accountant.history = [(noise, 0.05, 40)]
+    assert 2.98 < accountant.get_epsilon(1e-5, list(range(2, 64))) <= 3
+
+
+def test_the_owners_limit_holds_across_runs_whatever_they_allow(tmp_path):
+    write_budget(tmp_path, Budget(limit=3, unit="", runs={}))
+    first = sum(charge_step(tmp_path, "a", 2.0, 0.2, 2.0, 1e-5) for _ in range(40))
+    second = sum(charge_step(tmp_path, "b", 2.0, 0.2, 1000, 0.01) for _ in range(40))
+    for steps, limit in ((first, 2), (first + second, 3)):
+        assert compute_epsilon([Steps(2, 0.2, steps)]) <= limit < compute_epsilon([Steps(2, 0.2, steps + 1)])
+    assert read_budget(tmp_path).runs == {"a": [(2, 0.2, first)], "b": [(2, 0.2, second)]}
+
+
+@pytest.mark.parametrize("text", ["", "{}", '{"limit": NaN, "unit": "", "runs": {}}', '{"version": 2}'])
+def test_an_unreadable_budget_allows_no_step(tmp_path, text):
+    (tmp_path / "privacy.json").write_text(text)
+    with pytest.raises(FormatError, match=r"privacy\.json"):
+        charge_step(tmp_path, "a", 2.0, 0.2, 8, 1e-5)
+
+
+def test_a_unit_has_one_agent_and_no_row_displaces_another(plan, write_tickets):
+    test = write_tickets("test.csv", [500])
+    recipe = plan(write_tickets(numbers=[*range(60), *range(60)]), *PRIVATE, "privacy.unit=shop", test=test)
+    parts = build_row_skill(recipe, recipe.tasks.rows[0]).list_parts()
+    assert sorted(unit for part in parts for unit in list_units(part, "shop")) == [
+        list(range(n, 120, 4)) for n in range(4)
+    ]
+
+
+def test_the_replies_of_a_conversation_are_one_unit(plan, tmp_path):
+    for name, numbers in (("chats", range(12)), ("test", [99])):
+        chats = [
+            [{"role": role, "content": f"{n} {role}"} for role in ("user", "assistant") * 2] for n in numbers
+        ]
+        (tmp_path / f"{name}.jsonl").write_text(
+            "\n".join(json.dumps({"messages": one, "who": " "}) for one in chats)
+        )
+    recipe = plan(tmp_path / "chats.jsonl", *PRIVATE, test=str(tmp_path / "test.jsonl"))
+    parts = build_row_skill(recipe, recipe.tasks.rows[0]).list_parts()
+    assert sorted(unit for part in parts for unit in list_units(part, "")) == [
+        [n, n + 1] for n in range(0, 24, 2)
+    ]
+    with pytest.raises(SkillError, match="row 1: 'who' is blank"):
+        list_units(parts[0], "who")
