@@ -328,3 +328,13 @@ def test_rows_with_tools_use_the_models_own_format(tmp_path):
         TrainRequest([data], name, 1, overrides=["tasks.tool_format=text"]), lambda line: None
     )
     assert "<tools>" in task_form(earlier).prompt(base, task).text
+
+
+def test_a_reset_text_beyond_the_context_costs_only_its_own_row(model, tmp_path):
+    from clients.agents.greedy_answers import answer_tasks
+
+    code = DICE.replace('{random.random()}"', '" * (20_000 if row["seed"] == 4 else 1)')
+    env = write(tmp_path / "d.py", code) + ":Dice"
+    recipe = plan_episodes(model, [], *SHORT, "tasks.rows.generated_tasks=60", env=env)
+    answers = answer_tasks(recipe_policy(recipe), recipe, get_skill("dice").tasks[:6], 20)
+    assert set(answers.by_index) == {0, 1, 2, 3, 5} and answers.skips.total() == 1

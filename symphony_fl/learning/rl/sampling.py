@@ -349,12 +349,13 @@ def complete_greedily(
     indices = readable(prompts, tokenizer, forward.context, max_new_tokens)
     skips[PromptTooLong.name] += len(prompts) - len(indices)
     indices.sort(key=lengths.__getitem__)
-    while indices:
+    retried: list[list[int]] = []
+    while indices or retried:
         run_step_hook()
         texts = [(prompts[index].text, prompts[index].whole) for index in indices[:batch_size]]
         widths = accumulate((len(ids) + max_new_tokens for ids in prompt_tokens(tokenizer, texts)), max)
         size = max(1, sum(rows * width <= TOKENS_PER_BATCH for rows, width in enumerate(widths, 1)))
-        batch, indices = indices[:size], indices[size:]
+        batch, indices = (retried.pop(), indices) if retried else (indices[:size], indices[size:])
         try:
             rollout = generate_answers(
                 forward,
@@ -365,7 +366,12 @@ def complete_greedily(
                 seed=None,
                 end_ids=end_ids,
             )
-        except (LogitsNotFinite, PromptTooLong) as error:  # an environment's `reset` may lengthen a prompt
+        except (LogitsNotFinite, PromptTooLong) as error:
+            if (
+                isinstance(error, PromptTooLong) and len(batch) > 1
+            ):  # an environment's `reset` lengthened a prompt
+                retried += [batch[::2], batch[1::2]]
+                continue
             logger.warning("generation failed for %d tasks: %s", len(batch), error)
             skips[error.name] += len(batch)
             continue
