@@ -1,4 +1,4 @@
-"""The settings of `symphony train --epsilon`, and the plan's lines on privacy. docs/privacy.md has the measurements."""
+"""The settings of `symphony train --epsilon`, and the plan's lines on privacy."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from symphony_fl.training.length import DEFAULT_MINUTES, PLANNED_SHARE, count_dr
 from symphony_fl.training.scaling import choose_scale
 
 ROUNDS = 24
-RATE = 1e-2
+RATE = 3e-2
 MIN_BATCH = 8
 MAX_EPOCHS = 6
 DENSITY = 0.25  # noise hides the largest changes, so fewer would lose most of the signal
