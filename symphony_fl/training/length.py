@@ -131,6 +131,8 @@ def count_needed_rounds(recipe: Recipe) -> int:
 
 def count_rows(recipe: Recipe) -> list[int]:
     """Return the number of training rows of each agent, including unlabelled ones under `votes` self-play."""
+    if recipe.privacy.unit:  # a step draws whole units
+        return [recipe.privacy.units] * recipe.agents
     skills = [build_row_skill(recipe, recipe.tasks.rows[0], agent) for agent in range(recipe.agents)]
     votes = recipe.selfplay.name == "votes"
     return [len(skill.own_rows) + (skill.count_unlabelled() if votes else 0) for skill in skills]

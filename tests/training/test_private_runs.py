@@ -45,7 +45,9 @@ def test_the_plan_states_the_guarantee_or_its_lack(chat_model, write_tickets, tm
     assert (
         "epsilon 3, delta 1e-05 per shop" in (text := capsys.readouterr().out) and "would spend" not in text
     )
-    assert sf.load_recipe(str(tmp_path / "b/recipe.yaml")).privacy.canaries == 64
+    recipe = sf.load_recipe(str(tmp_path / "b/recipe.yaml"))
+    assert recipe.privacy.canaries == 64
+    assert round(recipe.rounds * recipe.learner.supervised / recipe.privacy.units) == 8
     for flags in (["--epsilon", "0"], ["--epsilon", "nan"], ["--privacy-unit", "shop"]):
         assert main([*command, str(tmp_path / "c"), *flags]) != 0 and "--epsilon" in capsys.readouterr().err
 
@@ -164,7 +166,7 @@ def test_canaries_are_trained_on_and_never_evaluated(plan, write_tickets):
     }
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 @pytest.mark.parametrize("strategy", ["fedavg", "isolated"])
 def test_the_audit_finds_a_leak_only_between_peers(plan, write_tickets, tmp_path, strategy):
     overrides = [
