@@ -117,8 +117,8 @@ def make_private(learner: Learner, recipe: Recipe, agent: int, folder: Path, run
     options, rate = recipe.privacy, compute_rate(recipe)
     skill = build_row_skill(recipe, recipe.tasks.rows[0], agent)
     charge = partial(charge_step, folder, run, options.noise, rate, options.epsilon, options.delta)
-    units, is_supervised = list_units(skill, options.unit), learner.supervision is not None
-    return PrivateLearner(learner, skill, units, is_supervised, rate, options.clip, options.noise, charge)
+    units = list_units(skill, options.unit)
+    return PrivateLearner(learner, skill, units, rate, options.clip, options.noise, charge)
 
 
 def measure_spending(recipe: Recipe, folder: Path, run: str, withheld: int) -> dict[str, float]:

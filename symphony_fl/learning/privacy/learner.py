@@ -36,7 +36,6 @@ class PrivateLearner:
     grpo: GRPO
     skill: PromptAnswer
     units: Sequence[Sequence[int]]
-    is_supervised: bool
     rate: float
     clip: float
     noise: float
@@ -73,12 +72,12 @@ class PrivateLearner:
         for rows in map(self.units.__getitem__, drawn):
             tasks = list(map(self.skill.get_task, rng.sample(rows, min(len(rows), MAX_UNIT_ROWS))))
             if tasks := gradient.readable(
-                [one for one in tasks if one.answer or not self.is_supervised], meter
+                [one for one in tasks if one.answer or not self.grpo.supervision], meter
             ):
                 units.append(tasks)
         if meter.skips:
             logger.warning("a private step left out %d rows that exceed the context", meter.skips.total())
-        if self.is_supervised:
+        if self.grpo.supervision:
             gradients = TargetGradients(
                 gradient.policy, gradient.settings, self.parameters, self.skill
             ).compute(units)
