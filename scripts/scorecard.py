@@ -33,6 +33,7 @@ ROOT = Path(__file__).resolve().parents[1]
 RECORDS, PAGE = ROOT / "docs/scorecard.json", ROOT / "docs/scorecard.md"
 MODEL, DEFAULTS = "HuggingFaceTB/SmolLM2-135M-Instruct", "defaults"
 SPIDER_DATABASES = ("concert_singer", "dog_kennels", "pets_1", "tvshow")
+SNIPS = "`snips/`: the 2017-06-custom-intent-engines folder of sonos/nlu-benchmark (Coucke et al., 2018)"
 _SECTIONS = {"adapter", "learner", "exchange", "topology", "curriculum", "selfplay", "reward"}
 _ROW_SETTINGS = {
     "grammar",
@@ -55,6 +56,7 @@ class Job:
     data: str
     prepare: Callable[[Path, Path], dict[str, Any]]
     arms: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    options: tuple[str, ...] = ()  # that define the job
 
 
 def prepare_assistant(data: Path, work: Path) -> dict[str, Any]:
@@ -63,6 +65,12 @@ def prepare_assistant(data: Path, work: Path) -> dict[str, Any]:
     subprocess.run([sys.executable, script, data / "snips"], cwd=work, check=True)
     files = [work / f"assistant_{agent}.jsonl" for agent in range(4)]
     return {"data": files, "test": work / "assistant_test.jsonl", "env": f"{script}:APPS"}
+
+
+def prepare_snips(data: Path, work: Path) -> dict[str, Any]:
+    """Convert SNIPS to texts and intents."""
+    subprocess.run([sys.executable, ROOT / "scripts/convert_snips.py", data / "snips"], cwd=work, check=True)
+    return {"data": work / "snips.csv", "test": work / "snips_test.csv"}
 
 
 def prepare_spider(data: Path, work: Path) -> dict[str, Any]:
@@ -88,32 +96,47 @@ JOBS = {
     ),
     "assistant": Job(
         "Requests that need two tools",
-        "`snips/`: the 2017-06-custom-intent-engines folder of sonos/nlu-benchmark (Coucke et al., 2018)",
+        SNIPS,
         prepare_assistant,
         {"isolated": ("strategy=isolated",), "local reward": ("reward=local",)},
+    ),
+    "private": Job(
+        "Seven labels at ε = 8",
+        SNIPS,
+        prepare_snips,
+        {
+            "epsilon 3": ("privacy.epsilon=3",),
+            "skewed labels": ("tasks.rows.partition=dirichlet",),
+            "isolated": ("strategy=isolated",),
+            "plain start": ("privacy.whiten=0", "privacy.warm_start=0"),
+        },
+        ("privacy.epsilon=8",),
     ),
 }
 
 
 def select_settings(recipe: Recipe) -> dict[str, Any]:
-    """Return the settings of a recipe that depend on neither the size of the data nor the machine."""
+    """Return the settings of a recipe that determine its learning."""
     rows = recipe.tasks.rows[0].model_dump(include=_ROW_SETTINGS)
-    return recipe.model_dump(include=_SECTIONS, mode="json") | {"rows": rows}
+    privacy = (
+        {"privacy": recipe.privacy.model_dump(exclude={"units", "noise"})} if recipe.privacy.epsilon else {}
+    )
+    return recipe.model_dump(include=_SECTIONS, mode="json") | {"rows": rows} | privacy
 
 
 def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: list[Record]) -> Record:
-    """Train or resume one run through Flower, and return its record. A control gets the defaults' rounds."""
+    """Train or resume one run through Flower, and return its record. A control gets the defaults' rounds and batch."""
     folder, job = work / name / f"{arm}-{seed}".replace(" ", "-"), JOBS[name]
     earlier = 0.0
     if not (folder / "recipe.json").exists():
-        overrides = []
+        overrides = list(job.options)
         if arm != DEFAULTS:
-            rounds = next(
-                (one["rounds"] for one in records if (one["job"], one["arm"]) == (name, DEFAULTS)), 0
-            )
-            if not rounds:
+            first = next((one for one in records if (one["job"], one["arm"]) == (name, DEFAULTS)), None)
+            if first is None:
                 sys.exit(f"{name}: run the arm {DEFAULTS!r} before {arm!r}")
-            overrides = [*job.arms[arm], f"rounds={rounds}"]
+            overrides += [*job.arms[arm], f"rounds={first['rounds']}"]
+            if "privacy" in first["settings"]:  # its batch fills the time
+                overrides.append(f"learner.supervised={first['settings']['learner']['supervised']}")
         sf.train(
             model=MODEL, overrides=overrides, seed=seed, folder=folder, **job.prepare(data, made(work / name))
         )
@@ -186,7 +209,7 @@ def render_page(records: list[Record]) -> str:
             "|---|---|---|---|---|---|---|---|",
             *lines,
             "\nThe folder holds:\n",
-            *(f"- {job.data}" for job in JOBS.values()),
+            *dict.fromkeys(f"- {job.data}" for job in JOBS.values()),
             "",
         ]
     )

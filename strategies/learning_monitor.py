@@ -105,8 +105,8 @@ class LearningMonitor:
                 self.warn_once(
                     sign,
                     f"warning: {statistics[sign]:.0%} of the {split} completions after round {round} {description}. "
-                    "If that is not the task, check whether the reward pays for it, lower learner.learning_rate, or "
-                    "set learner.kl",
+                    "If that is not the task, lower learner.learning_rate; with a reward, check whether it pays for "
+                    "that, or set learner.kl",
                 )
                 for row in [row for row in rows if sign in row.signs][:SHOWN_COMPLETIONS]:
                     _log_completion(row)

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from symphony_fl.build.components import agent_rank, install_sources
+from symphony_fl.build.privacy import build_public_start
 from symphony_fl.build.proposers import build_proposer, choose_places, get_proposer_shared_weight
 from symphony_fl.build.resources import apply_resources, get_local_device
 from symphony_fl.build.samplers import build_row_sampler, name_reward_cells, recipe_emphasis, recipe_sampler
@@ -93,6 +94,8 @@ def recipe_start(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.nda
         return start, start_base(policy, start)
     source = find_starting_source(recipe)
     bootstrap = source.build_warm_start(recipe) if source else _build_bootstrap(recipe, round=0)
+    if recipe.privacy.has_public_start:
+        bootstrap = build_public_start(recipe)
     if bootstrap is None:
         return policy.initial(recipe.seed), policy.base.digest
     from symphony_fl.learning.selfplay.common_start import common_start
@@ -131,7 +134,7 @@ def start_name(recipe: Recipe, agent: int = 0) -> str:
     It is "" if the initial adapter is not trained. Needs no torch.
     """
     options, learner = recipe.selfplay, recipe.learner
-    is_warm = any(rows.warm_start for rows in recipe.tasks.rows)
+    is_warm = recipe.privacy.has_public_start or any(rows.warm_start for rows in recipe.tasks.rows)
     if not is_warm and (
         not isinstance(options, SelfPlayOptions)
         or not options.bootstrap

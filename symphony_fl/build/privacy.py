@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from functools import partial
+from itertools import cycle
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -19,8 +21,11 @@ from symphony_fl.learning.skills import SkillError
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 
 if TYPE_CHECKING:
+    from symphony_fl.learning.privacy.public_start import PublicStart
     from symphony_fl.learning.report import Learner
 
+WHITENING_ROWS, WARM_BATCH = 64, 8
+WARM_RATE_FACTOR = 0.25
 _NO_NOISE = "it would use the rows without noise"
 _ONE_LOSS = "a private step has one loss and one pass"
 PRIVATE_VALUES: AllowedValues = {
@@ -54,6 +59,27 @@ def compute_rate(recipe: Recipe) -> float:
     return min(1.0, get_batch(recipe) / recipe.privacy.units)
 
 
+def can_prepare_start(recipe: Recipe) -> bool:
+    """Return whether the run's initial adapter is untrained and holds A, and its prompts come from the recipe."""
+    return recipe.adapter.kind == "lora" and not (recipe.adapter.start or recipe.tasks.rows[0].has_tools)
+
+
+def build_public_start(recipe: Recipe) -> PublicStart:
+    """Return the teacher of the initial adapter. Its rows are bundled questions in the recipe's template and labels."""
+    from symphony_fl.learning.privacy.public_start import PublicStart, invent_labelled
+    from symphony_fl.sources.documents.grounded.warm_start import load_seed_questions
+
+    skill, seeds, options = (
+        build_row_skill(recipe, recipe.tasks.rows[0]),
+        load_seed_questions(),
+        recipe.privacy,
+    )
+    pairs = zip(seeds[::2][:WHITENING_ROWS], cycle(skill.labels or [""]))
+    probes = [replace(skill.request(one.question), answer=label or one.answer) for one, label in pairs]
+    batches = invent_labelled(skill, [one.question for one in seeds], options.warm_start, WARM_BATCH)
+    return PublicStart(probes, options.whiten, batches, recipe.learner.learning_rate * WARM_RATE_FACTOR)
+
+
 def check_privacy(recipe: Recipe, *, local: bool) -> None:
     """Raise RecipeError unless the recipe can honour its `privacy` section. Reads no data."""
     options, tasks = recipe.privacy, recipe.tasks
@@ -76,6 +102,12 @@ def check_privacy(recipe: Recipe, *, local: bool) -> None:
     check_allowed_values(recipe, PRIVATE_VALUES, "privacy.epsilon (--epsilon)")
     if not options.units:
         raise RecipeError("privacy.units: must be set to about the number of an agent's rows or units")
+    if options.has_public_start and not can_prepare_start(recipe):
+        raise RecipeError(
+            "privacy.whiten, privacy.warm_start: need a new adapter of the kind lora, and no tools"
+        )
+    if options.warm_start and not rows.labels:
+        raise RecipeError("privacy.warm_start: must be 0 without tasks.rows.labels")
     if recipe.adapter.earlier_run:
         raise RecipeError("adapter.start: a private run cannot publish the adapter of a device's earlier run")
     if getattr(recipe.learner, "supervised", 0) and (rows.rewards or recipe.learner.kl):
@@ -118,7 +150,7 @@ def make_private(learner: Learner, recipe: Recipe, agent: int, folder: Path, run
     skill = build_row_skill(recipe, recipe.tasks.rows[0], agent)
     charge = partial(charge_step, folder, run, options.noise, rate, options.epsilon, options.delta)
     units = list_units(skill, options.unit)
-    return PrivateLearner(learner, skill, units, rate, options.clip, options.noise, charge)
+    return PrivateLearner(learner, skill, units, rate, options.clip, options.noise, charge, options.layers)
 
 
 def measure_spending(recipe: Recipe, folder: Path, run: str, withheld: int) -> dict[str, float]:

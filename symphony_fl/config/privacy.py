@@ -19,6 +19,21 @@ class PrivacyOptions(Options):
     )
     noise: float = option(1.0, "standard deviation of the noise, in units of clip", low=0.1, high=10000)
     clip: float = option(1.0, "largest norm of a unit's gradient", low=1e-6, high=1e6)
+    layers: float = option(1.0, "fraction of the layers that train, counted from the last", above=0, high=1)
+    whiten: int = option(
+        0,
+        "strongest directions of each layer's input that a new adapter's A damps, measured on made-up rows",
+        low=0,
+        high=128,
+    )
+    warm_start: int = option(
+        0, "steps that teach a new adapter the names of tasks.rows.labels, on made-up rows", low=0, high=1000
+    )
     canaries: int = option(
         0, "made-up rows added to each training file for an audit; simulations only", low=0, high=1000
     )
+
+    @property
+    def has_public_start(self) -> bool:
+        """Whether the initial adapter is prepared on made-up rows."""
+        return bool(self.whiten or self.warm_start)

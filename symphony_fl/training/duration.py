@@ -15,6 +15,7 @@ import numpy as np
 
 from symphony_fl.build.components import build_row_skill, held_out_tasks
 from symphony_fl.build.learners import task_form
+from symphony_fl.build.privacy import WARM_BATCH, WHITENING_ROWS
 from symphony_fl.build.resources import choose_threads, count_concurrent_agents
 from symphony_fl.build.sources import (
     find_starting_source,
@@ -118,14 +119,16 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
     update = train(*group) + reference + train(supervised)
     agent = learner.steps * (sample(*group) + learner.inner_epochs * update)
     if recipe.privacy.epsilon:  # either targets, or one group at a time
-        single = sample(1, learner.samples) + train(1, learner.samples) * (
-            1 + bool(learner.kl) / TRAINING_COST
-        )
-        agent = learner.steps * (train(supervised) or learner.prompts * single)
+        share = (1 + (TRAINING_COST - 1) * recipe.privacy.layers + bool(learner.kl)) / TRAINING_COST
+        single = sample(1, learner.samples) + share * train(1, learner.samples)
+        agent = learner.steps * (share * train(supervised) or learner.prompts * single)
     if getattr(learner, "supervise", "") == "unsolved":
         agent += learner.steps * sample(supervised)
     held_out = len(held_out_tasks(recipe))
     fixed = START_SECONDS + (2 + recipe.has_targets) * evaluate(held_out)
+    fixed += bool(recipe.privacy.whiten) * WHITENING_ROWS * sample(1) + recipe.privacy.warm_start * train(
+        WARM_BATCH
+    )
     if source := find_starting_source(recipe):
         once, per_round = source.estimate_proposer(recipe, costs)
         fixed, agent = fixed + once, agent + per_round

@@ -108,8 +108,12 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
     total += f", at most {recipe.limits.minutes:g} min" if recipe.limits.minutes else ""
     if get_source(recipe.tasks.rows[0]).is_generated:
         return f"{counted(recipe.rounds, 'round')} on {draws:,} questions per agent, an estimated {total}"
+    noun = "units" if recipe.privacy.unit else "rows"
     if is_sample:
-        return f"{counted(recipe.rounds, 'round')} on {draws:,} rows per device, on this hardware an estimated {total}"
+        return (
+            f"{counted(recipe.rounds, 'round')} on {draws:,} {noun} per device, on this hardware "
+            f"an estimated {total}"
+        )
     if recipe.tasks.order == "shuffled":
         seen, qualifier = sum(min(size, draws) for size in sizes), ""
     else:  # with replacement
@@ -117,7 +121,7 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
     share = f"{seen / sum(sizes):.0%}" if seen >= sum(sizes) / 10 else f"{seen / sum(sizes):.1%}"
     epochs = f", {draws * len(sizes) / sum(sizes):.1f} epochs" if draws >= min(sizes) else ""
     return (
-        f"{counted(recipe.rounds, 'round')} on {qualifier}{share} of the training rows ({seen:,} of {sum(sizes):,}"
+        f"{counted(recipe.rounds, 'round')} on {qualifier}{share} of the training {noun} ({seen:,} of {sum(sizes):,}"
         f"{epochs}), an estimated {total}"
     )
 

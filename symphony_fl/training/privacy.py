@@ -9,7 +9,7 @@ from statistics import fmean
 
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.build.components import build_row_skill
-from symphony_fl.build.privacy import compute_rate
+from symphony_fl.build.privacy import can_prepare_start, compute_rate
 from symphony_fl.build.sources import PlanContext, Values, get_source
 from symphony_fl.config.layers import merged
 from symphony_fl.config.options import Recipe
@@ -22,12 +22,21 @@ from symphony_fl.training.length import DEFAULT_MINUTES, PLANNED_SHARE, count_dr
 from symphony_fl.training.scaling import choose_scale
 
 ROUNDS = 24
-RATE = 3e-2
+RATE = 8e-2
+TARGET_CLIP = 4.0  # a lower one weights a solved row like a wrong one
+LAYERS = 0.4  # noise in earlier layers costs more than they learn
 MIN_BATCH = 8
 MAX_EPOCHS = 6
-DENSITY = 0.25  # noise hides the largest changes, so fewer would lose most of the signal
+DENSITY = (
+    0.25  # of the trained layers; noise hides the largest changes, so fewer would lose most of the signal
+)
+WHITENED_DIRECTIONS, WARM_STEPS = 64, 20
 CANARIES = 64
 FEW_UNITS = 300
+_GRPO_KEYS = (
+    "prompts samples temperature clip_low clip_high normalization scale_rewards ratio ratio_cap kl_correction "
+    "kl_reference truncation_penalty objective explore"
+)
 
 
 def add_privacy_overrides(
@@ -50,7 +59,7 @@ def choose_private_defaults(plan: PlanContext, defaults: Values, plain: Recipe) 
     if plain.open_ended:
         raise LocalRecipeError("--epsilon: a budget needs a number of rounds, not strategy.open_ended")
     is_supervised = bool(getattr(plain.learner, "supervised", 0))
-    if is_supervised and (idle := plan.keys & {"learner.prompts", "learner.samples", "learner.temperature"}):
+    if is_supervised and (idle := plan.keys & {f"learner.{key}" for key in _GRPO_KEYS.split()}):
         raise LocalRecipeError(
             f"{min(idle)}: a private run on answers uses no GRPO, unless learner.supervised=0"
         )
@@ -62,16 +71,21 @@ def choose_private_defaults(plan: PlanContext, defaults: Values, plain: Recipe) 
     learner: Values = {"steps": 1, "beta2": 0.99, "learning_rate": RATE * choose_scale(plain).rate_factor}
     if plain.learner.name == "grpo":
         learner |= {"adjust_logits": False, "schedule": "linear"}
+    layers = plain.privacy.layers if "privacy.layers" in plan.keys else LAYERS
     values: Values = {
         "rounds": ROUNDS,
         "learner": learner | ({} if is_supervised else {"normalization": "token", "scale_rewards": "group"}),
         "tasks": {"validation": 0, "patience": 0, "order": "random"},
-        "privacy": {"units": math.ceil(float(f"{units:.2g}"))},
+        "privacy": {"units": math.ceil(float(f"{units:.2g}")), "layers": layers},
     }
-    if not plain.adapter.start:
+    if is_supervised:
+        values["privacy"]["clip"] = TARGET_CLIP
+    if can_prepare_start(plain):
+        values["privacy"] |= {"whiten": WHITENED_DIRECTIONS, "warm_start": WARM_STEPS * bool(rows.labels)}
+    elif not plain.adapter.start:
         values["adapter"] = {"kind": "lora_fa"}
     if "exchange" in defaults and plain.exchange.selection.name == "topk":
-        values["exchange"] = {"selection": {"name": "topk", "density": DENSITY}}
+        values["exchange"] = {"selection": {"name": "topk", "density": DENSITY * layers}}
     off = ("memory", "curriculum", "reward", "selfplay")
     return merged(Recipe, {key: value for key, value in defaults.items() if key not in off}, values)
 

@@ -20,7 +20,12 @@ def write_assistant(folder):
     return folder / "rows.jsonl", {"env": f"{scorecard.ROOT}/scripts/convert_assistant.py:APPS"}
 
 
-STAND_INS = {"assistant": write_assistant, "spider": lambda folder: (DATA / "shop.sqlite", {})}
+STAND_INS = {
+    "assistant": write_assistant,
+    "spider": lambda folder: (DATA / "shop.sqlite", {}),
+    "private": lambda folder: (DATA / "tickets.csv", {}),
+}
+FITTED = {"private": ("supervised", "max_new_tokens")}  # to the machine and the data
 
 
 @pytest.mark.parametrize("job", sorted({record["job"] for record in RECORDS}))
@@ -28,12 +33,15 @@ def test_the_recorded_settings_are_the_planned_ones(job, tmp_path):
     """If this fails, delete the job's records and run it again."""
     file, rows = STAND_INS[job](tmp_path)
     model = save_chat_model(tmp_path / "model", "smollm2")
-    request = TrainRequest([str(file)], model, rows=rows, overrides=["tasks.held_out=4"])
+    request = TrainRequest(
+        [str(file)], model, rows=rows, overrides=["tasks.held_out=4", *scorecard.JOBS[job].options]
+    )
     planned = scorecard.select_settings(plan_training(request, lambda line: None))
     fill_added_options(Recipe, planned)
     for record in scorecard.read_records():
         fill_added_options(Recipe, record["settings"])
         if (record["job"], record["arm"]) == (job, scorecard.DEFAULTS):
+            planned["learner"] |= {key: record["settings"]["learner"][key] for key in FITTED.get(job, ())}
             assert record["settings"] == planned
 
 

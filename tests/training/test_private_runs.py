@@ -63,7 +63,7 @@ def test_the_plan_states_the_guarantee_or_its_lack(chat_model, write_tickets, tm
             "tasks.validation=8",
         ),
         *("learner.adjust_logits=true", "tasks.order=shuffled", "learner=trl", "strategy=centralized"),
-        *("feedback=lessons", "learner.prompts=3", "learner.inner_epochs=2"),
+        *("feedback=lessons", "learner.prompts=3", "learner.objective=likelihood", "learner.inner_epochs=2"),
     ],
 )
 def test_a_side_door_is_rejected(plan, write_tickets, override):

@@ -1,6 +1,7 @@
 """The gradients, noise and accounting of a private step."""
 
 import json
+import os
 from dataclasses import replace
 
 import numpy as np
@@ -8,7 +9,7 @@ import pytest
 import torch
 
 from symphony_fl.build.components import build_row_skill
-from symphony_fl.build.learners import recipe_learner
+from symphony_fl.build.learners import recipe_learner, recipe_start
 from symphony_fl.build.privacy import make_private
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import load_base
@@ -18,6 +19,7 @@ from symphony_fl.learning.privacy.budget import Budget, charge_step, read_budget
 from symphony_fl.learning.privacy.mechanism import SecretGenerator, compute_noisy_sum
 from symphony_fl.learning.privacy.targets import TargetGradients
 from symphony_fl.learning.privacy.units import list_units
+from symphony_fl.learning.privacy.whitening import InputSketch
 from symphony_fl.learning.rl.supervised import encode_targets
 from symphony_fl.learning.skills import SkillError
 from symphony_fl.storage.versions import FormatError
@@ -184,3 +186,41 @@ def test_the_replies_of_a_conversation_are_one_unit(plan, tmp_path):
     ]
     with pytest.raises(SkillError, match="row 1: 'who' is blank"):
         list_units(parts[0], "who")
+
+
+def test_whitening_damps_a_common_direction_and_keeps_the_size():
+    rng = torch.Generator().manual_seed(0)
+    common, factor = 5 * torch.randn(64, generator=rng), torch.randn(256, 64, generator=rng)
+    inputs = common + torch.randn(30, 20, 64, generator=rng)
+    before, sketch = inputs @ factor.T, InputSketch(factor)
+    for row in inputs:
+        sketch.add(row, 2)
+    sketch.whiten(8)
+    after = inputs @ factor.T
+    shares = [one.mean(dim=(0, 1)).square().mean() / one.square().mean() for one in (before, after)]
+    assert shares[0] > 0.9 and shares[1] < 0.05
+    assert float(after.norm() / before.norm()) == pytest.approx(1, abs=0.15)
+
+
+@pytest.mark.parametrize("plain", [True, False])
+def test_the_public_start_reads_no_rows_and_trains_only_b(plan, write_tickets, plain):
+    recipes = [plan(file := write_tickets(), *PRIVATE, f"privacy.warm_start={steps}") for steps in (0, 2)]
+    os.remove(file)
+    policy = Policy(load_base(recipes[0].model.name), rank=2 + plain, alpha=4.0, plain=plain)
+    whitened, trained = (recipe_start(recipe, policy)[0] for recipe in recipes)
+    untrained = policy.initial(recipes[0].seed)
+    assert np.array_equal(whitened != untrained, is_a := untrained != 0)
+    assert np.array_equal(trained == whitened, is_a)
+
+
+def test_a_step_changes_only_b_of_the_last_layers(build):
+    learner = build("privacy.layers=0.01", kind="lora")
+    policy = learner.grpo.gradient.policy
+    before = [one.clone() for one in policy.parameters()]
+    learner.improve(1, 1)
+    rows = zip(policy.layout.names, before, policy.parameters(), strict=True)
+    last = policy.layout.names[-1].partition("self_attn")[0]
+    assert all(
+        torch.equal(old, new) != (name.startswith(last) and "lora_B" in name) for name, old, new in rows
+    )
+    assert all(one.requires_grad for one in policy.parameters())

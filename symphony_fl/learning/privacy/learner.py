@@ -13,8 +13,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from symphony_fl.learning.model.adapters import is_trained
 from symphony_fl.learning.privacy import mechanism
+from symphony_fl.learning.privacy.factors import select_factors, train_only
 from symphony_fl.learning.privacy.mechanism import Gradient
 from symphony_fl.learning.privacy.targets import TargetGradients
 from symphony_fl.learning.report import LearnReport, Meter
@@ -40,11 +40,10 @@ class PrivateLearner:
     clip: float
     noise: float
     charge: Callable[[], bool]
+    layers: float = 1.0
 
     def __post_init__(self) -> None:
-        policy = self.grpo.gradient.policy
-        named = zip(policy.layout.names, policy.parameters(), strict=True)
-        self.parameters = [parameter for name, parameter in named if is_trained("lora_fa", name)]
+        self.parameters = select_factors(self.grpo.gradient.policy, self.layers)
         self._step = 0
 
     def improve(self, round: int, steps: int) -> LearnReport:
@@ -83,7 +82,8 @@ class PrivateLearner:
             ).compute(units)
         else:
             gradients = self._compute_policy_gradients(units)
-        return mechanism.sum_clipped_gradients(self.parameters, gradients, self.clip)
+        with train_only(gradient.policy, self.parameters):
+            return mechanism.sum_clipped_gradients(self.parameters, gradients, self.clip)
 
     def _compute_policy_gradients(self, units: Sequence[Sequence[Task]]) -> Iterator[Gradient]:
         """Yield each unit's GRPO gradient. Units are scored separately, since a reward may compare its inputs."""

@@ -1,0 +1,31 @@
+"""The part of an adapter that a private run trains."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+
+import torch
+
+from symphony_fl.learning.model.adapters import Policy, is_trained
+
+
+def select_factors(policy: Policy, share: float) -> list[torch.nn.Parameter]:
+    """Return the B factors of the last `share` of the layers, and those outside any layer."""
+    named = dict(zip(policy.layout.names, policy.parameters(), strict=True))
+    layers = {name: int(match[1]) for name in named if (match := re.search(r"\.(\d+)\.", name))}
+    numbers = sorted(set(layers.values()))
+    frozen = numbers[: -max(1, round(share * len(numbers)))]
+    return [named[name] for name in named if is_trained("lora_fa", name) and layers.get(name) not in frozen]
+
+
+@contextmanager
+def train_only(policy: Policy, parameters: Sequence[torch.nn.Parameter]) -> Iterator[None]:
+    """Freeze the other parameters inside the context, so that a backward pass ends at the first trained layer."""
+    frozen = [one.requires_grad_(False) for one in set(policy.parameters()) - set(parameters)]
+    try:
+        yield
+    finally:
+        for parameter in frozen:
+            parameter.requires_grad_(True)
