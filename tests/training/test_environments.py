@@ -21,6 +21,7 @@ from in_this_process import play
 
 import symphony_fl as sf
 from strategies.learning_monitor import LearningMonitor
+from symphony_fl.build.components import build_row_skill
 from symphony_fl.build.learners import recipe_policy, task_form
 from symphony_fl.build.preflight import preflight
 from symphony_fl.cli.main import main
@@ -338,3 +339,18 @@ def test_a_reset_text_beyond_the_context_costs_only_its_own_row(model, tmp_path)
     recipe = plan_episodes(model, [], *SHORT, "tasks.rows.generated_tasks=60", env=env)
     answers = answer_tasks(recipe_policy(recipe), recipe, get_skill("dice").tasks[:6], 20)
     assert set(answers.by_index) == {0, 1, 2, 3, 5} and answers.skips.total() == 1
+
+
+def test_a_spreadsheet_reaches_reset_whatever_its_case_and_a_bad_cell_names_its_row(model, tmp_path):
+    env = f"{Path(__file__).parents[2]}/scripts/convert_assistant.py:APPS"
+    text = "Prompt,Environment,Name,Stars\n" + "".join(f"Rate {n},Books,00{n},{n or ''}\n" for n in range(40))
+    (file := tmp_path / "rows.csv").write_text(text + "Play,music,x,\n")
+    recipe = plan_episodes(model, [str(file)], env=env)
+    skill = build_row_skill(recipe, recipe.tasks.rows[0])
+    episodes = start(recipe, [skill.get_task(0), skill.get_task(7)])
+    assert [(one.instance._name, one.instance._stars) for one in episodes] == [("000", None), ("007", 7)]
+    assert skill.kinds == ("Books", "music")
+    for row, message in (("Rate,books,x,many", "'many' as 'stars'"), ("Total,,,", "must be one of music")):
+        file.write_text(text + row)
+        with pytest.raises(sf.RecipeError, match=rf"rows.csv, \w+ 42: .*{message}"):
+            plan_episodes(model, [str(file)], env=env)

@@ -27,6 +27,7 @@ import numpy as np
 
 from symphony_fl.data.errors import RowError
 from symphony_fl.errors import LocalError
+from symphony_fl.learning.environments.arguments import ResetArguments, get_cell, match_name
 from symphony_fl.learning.environments.worker import TimeLimitError, Worker, get_worker, run_calls
 from symphony_fl.learning.skills.base import SkillError
 from symphony_fl.learning.skills.reward_functions import describe_error
@@ -46,7 +47,7 @@ class ToolkitError(LocalError, SkillError):
 
 
 class RouteError(ToolkitError, RowError):
-    """A row names none of the environments."""
+    """A row fits none of the environments."""
 
 
 class Toolkit:
@@ -67,17 +68,28 @@ class Toolkit:
         self.samples = {name: self.take_instance(name) for name in self._factories}
         self.signatures = {name: self._describe_tools(one) for name, one in self.samples.items()}
         self.has_reward = any(hasattr(one, "get_reward") for one in self.samples.values())
+        self._arguments = {
+            name: ResetArguments(one.reset, name and ROUTE) for name, one in self.samples.items() if env
+        }
 
     def route(self, row: Mapping[str, Any]) -> str:
         """Return the name of a row's environment. Raises ToolkitError."""
-        name = "" if "" in self._factories else str(row.get(ROUTE))
+        name = "" if "" in self._factories else match_name(str(get_cell(row, ROUTE)), self._factories)
         if name not in self._factories:
             names = ", ".join(self._factories)
             raise RouteError(
-                f"the column {ROUTE!r} is {row.get(ROUTE)!r:.60}, but must be one of {names}; "
+                f"the column {ROUTE!r} is {get_cell(row, ROUTE)!r:.60}, but must be one of {names}; "
                 "a plain text starts with NAME:"
             )
         return name
+
+    def bind(self, row: Mapping[str, Any], *, pads: bool) -> dict[str, Any]:
+        """Return a row's arguments for `reset`. With `pads`, a missing column is None. Raises RouteError."""
+        name = self.route(row)
+        try:
+            return self._arguments[name].bind(row, pads=pads) if self.env else {}
+        except ValueError as error:
+            raise RouteError(f"--env {self.env}: {error}") from None
 
     def take_instance(self, name: str) -> Any:
         """Return an idle or a new instance, which is the caller's until `release_instances`."""
@@ -106,18 +118,9 @@ class Toolkit:
         """Start an episode, and return the text for its prompt. With `pads`, a missing column is None."""
         if not self.env:
             return ""
-        parameters = inspect.signature(instance.reset).parameters.values()
-        named = {one.name: one for one in parameters if one.kind not in (one.VAR_KEYWORD, one.VAR_POSITIONAL)}
-        takes_all = any(one.kind is one.VAR_KEYWORD for one in parameters)
-        hidden = "" if "" in self._factories else ROUTE
-        values = {key: value for key, value in row.items() if key in named or (takes_all and key != hidden)}
-        missing = [name for name, one in named.items() if one.default is one.empty and name not in values]
-        if missing and not pads:
-            raise ToolkitError(
-                f"--env {self.env}: reset needs the column {missing[0]!r}; the columns are {', '.join(row):.300}"
-            )
+        values = self.bind(row, pads=pads)
         with _seed_globals(seed):
-            text = self._set_up("reset", partial(instance.reset, **values, **dict.fromkeys(missing)), seconds)
+            text = self._set_up("reset", partial(instance.reset, **values), seconds)
         if not isinstance(text, str | None):
             raise ToolkitError(f"--env {self.env}: reset returned {text!r:.80}; it must return text or None")
         return text or ""

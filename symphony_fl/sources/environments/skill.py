@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Any, ClassVar
 import numpy as np
 
 from symphony_fl.data.examples import Example
+from symphony_fl.learning.environments.arguments import match_name
 from symphony_fl.learning.environments.episode import Episode, Limits, Scenario, Transcript
-from symphony_fl.learning.environments.toolkit import ROUTE, Toolkit, load_toolkit
+from symphony_fl.learning.environments.toolkit import ROUTE, RouteError, Toolkit, load_toolkit
 from symphony_fl.learning.environments.worker import get_worker
 from symphony_fl.learning.skills.base import SkillError, Task
 from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer
@@ -63,7 +64,7 @@ class EnvironmentSkill(PromptAnswer):
     @property
     def level_column(self) -> str:  # type: ignore[override]
         """The first column that tells kinds of task apart."""
-        return next((name for name in KIND_COLUMNS if name in self._rows.examples.column_names), "")
+        return next(iter(_list_kind_columns(self._rows)), "")
 
     def load_toolkit(self) -> Toolkit:
         """Return the environment and the tools. Raises ToolkitError."""
@@ -73,7 +74,8 @@ class EnvironmentSkill(PromptAnswer):
         toolkit = self.load_toolkit()  # before anything else imports its files
         if source.path in ("", GENERATED):
             return generate_rows(list_cells(toolkit), self.generated_tasks)
-        return read_rows(source, read_stamp(source.path))
+        _check_rows(rows := read_rows(source, read_stamp(source.path)), toolkit, source.path)
+        return rows
 
     @cached_property
     def _levels(self) -> np.ndarray:
@@ -98,12 +100,13 @@ class EnvironmentSkill(PromptAnswer):
         toolkit, messages = self.load_toolkit(), self.chat(task)
         tool_format = choose_tool_format(base.transformers_tokenizer(), form.thinking)
         is_request = task.example is None or not task.example.number
-        row = {"prompt": messages} | _list_columns(task)
+        row = {"prompt": messages} | _list_columns(task.example)
         if is_request and self.generated_tasks:
             cell = next(
                 (one for one in map(dict, list_cells(toolkit)) if one.get(ROUTE) == row.get(ROUTE)), {}
             )
             row = cell | {"seed": 0} | row
+        toolkit.bind(row, pads=True)  # so that a bad cell costs its row, not the batch
         signatures = toolkit.signatures[toolkit.route(row)]
 
         def render(opening: str) -> Prompt:
@@ -128,7 +131,7 @@ class EnvironmentSkill(PromptAnswer):
         return super().verify(task, self.extract_reply(completion)[0])
 
     def break_down(self, task: Task, completion: str, score: float) -> dict[str, float]:
-        kind = name_kind(_list_columns(task))
+        kind = name_kind(_list_columns(task.example))
         return {kind: score} if kind in self.kinds and len(self.kinds) > 1 else {}
 
     def score(
@@ -166,7 +169,7 @@ class EnvironmentSkill(PromptAnswer):
         """Return the total reward of each episode, or NaN where every source of rewards gave None."""
         instances, totals = [episode.instance for episode in episodes], [math.nan] * len(tasks)
         if self.rewards is not None:
-            rows = list(map(_list_columns, tasks))
+            rows = [_list_columns(task.example) for task in tasks]
             columns = {name: [row.get(name) for row in rows] for row in rows for name in row}
             call = partial(
                 self.rewards,
@@ -186,9 +189,9 @@ class EnvironmentSkill(PromptAnswer):
         return totals
 
 
-def _list_columns(task: Task) -> dict[str, Any]:
-    """Return the user's own columns of a task's row."""
-    columns = task.example.columns if task.example else {}
+def _list_columns(example: Example | None) -> dict[str, Any]:
+    """Return the user's own columns of a row."""
+    columns = example.columns if example else {}
     return {name: value for name, value in columns.items() if name not in (IDENTITY, MESSAGES)}
 
 
@@ -199,11 +202,25 @@ def _assign_levels(rows: RowSet, kinds: tuple[str, ...]) -> np.ndarray:
     return np.array([levels.get(kind, len(kinds) + 1) for kind in list_kinds(rows)])
 
 
+def _list_kind_columns(rows: RowSet) -> list[str]:
+    """Return the columns that tell kinds of task apart."""
+    names = rows.examples.column_names
+    return [column for name in KIND_COLUMNS if (column := match_name(name, names)) in names]
+
+
+@lru_cache(maxsize=16)
+def _check_rows(rows: RowSet, toolkit: Toolkit, path: str) -> None:
+    """Raise SkillError for the first row that no environment's `reset` can take."""
+    for index, example in enumerate(rows.examples if toolkit.env else ()):
+        try:
+            toolkit.bind({"prompt": []} | _list_columns(example), pads=False)
+        except RouteError as error:
+            raise SkillError(f"{path}, {rows.examples.locate(index)}: {error}") from None
+
+
 def list_kinds(rows: RowSet) -> list[str]:
     """Return the kind of each row."""
-    columns = {
-        name: rows.examples.column(name) for name in KIND_COLUMNS if name in rows.examples.column_names
-    }
+    columns = {name: rows.examples.column(name) for name in _list_kind_columns(rows)}
     return [
         name_kind({name: values[index] for name, values in columns.items()})
         for index in range(len(rows.examples))

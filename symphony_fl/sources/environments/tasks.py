@@ -19,6 +19,7 @@ from symphony_fl.data.examples import Examples, load_examples
 from symphony_fl.data.names import select_names
 from symphony_fl.data.tables import Table, read_table
 from symphony_fl.data.values import is_conversation
+from symphony_fl.learning.environments.arguments import get_cell
 from symphony_fl.learning.environments.toolkit import ROUTE, Toolkit, ToolkitError
 from symphony_fl.learning.skills.answers import check_answer
 from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, Stamp
@@ -33,7 +34,7 @@ Cell = tuple[tuple[str, Any], ...]
 
 def name_kind(row: Mapping[str, Any]) -> str:
     """Return a row's kind of task, such as "refund/2"; empty if it has none of `KIND_COLUMNS`."""
-    return "/".join(str(row[name]) for name in KIND_COLUMNS if row.get(name) is not None)
+    return "/".join(str(cell) for name in KIND_COLUMNS if (cell := get_cell(row, name)) is not None)
 
 
 def list_cells(toolkit: Toolkit) -> tuple[Cell, ...]:
