@@ -14,11 +14,16 @@ import subprocess
 import sys
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 from statistics import fmean
 from typing import Any
 
 import numpy as np
+import pandas as pd
+from sklearn.feature_extraction.text import TfidfVectorizer
+from sklearn.pipeline import make_pipeline
+from sklearn.svm import LinearSVC
 
 import symphony_fl as sf
 from scripts.measure.paired import describe_difference
@@ -31,7 +36,7 @@ from symphony_fl.storage.versions import read_result
 
 ROOT = Path(__file__).resolve().parents[1]
 RECORDS, PAGE = ROOT / "docs/scorecard.json", ROOT / "docs/scorecard.md"
-MODEL, DEFAULTS = "HuggingFaceTB/SmolLM2-135M-Instruct", "defaults"
+MODEL, DEFAULTS, ALTERNATIVE = "HuggingFaceTB/SmolLM2-135M-Instruct", "defaults", "alternative"
 SPIDER_DATABASES = ("concert_singer", "dog_kennels", "pets_1", "tvshow")
 SNIPS = "`snips/`: the 2017-06-custom-intent-engines folder of sonos/nlu-benchmark (Coucke et al., 2018)"
 _SECTIONS = {"adapter", "learner", "exchange", "topology", "curriculum", "selfplay", "reward"}
@@ -57,6 +62,9 @@ class Job:
     prepare: Callable[[Path, Path], dict[str, Any]]
     arms: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     options: tuple[str, ...] = ()  # that define the job
+    alternative: tuple[str, Callable[[dict[str, Any]], str]] | None = (
+        None  # its name, and its digit per test row
+    )
 
 
 def prepare_assistant(data: Path, work: Path) -> dict[str, Any]:
@@ -71,6 +79,26 @@ def prepare_snips(data: Path, work: Path) -> dict[str, Any]:
     """Convert SNIPS to texts and intents."""
     subprocess.run([sys.executable, ROOT / "scripts/convert_snips.py", data / "snips"], cwd=work, check=True)
     return {"data": work / "snips.csv", "test": work / "snips_test.csv"}
+
+
+def prepare_banking(data: Path, work: Path) -> dict[str, Any]:
+    """Name the files of banking77."""
+    return {"data": data / "banking77/train.csv", "test": data / "banking77/test.csv"}
+
+
+def prepare_converted(job: str, folder: str, data: Path, work: Path, reward: str = "") -> dict[str, Any]:
+    """Write the rows of a job of `convert_jobs.py`, which also holds the `reward` function."""
+    script = ROOT / "scripts/convert_jobs.py"
+    subprocess.run([sys.executable, script, job, data / folder], cwd=work, check=True)
+    rewards = [f"{script}:{reward}"] if reward else []
+    return {"data": work / f"{job}.jsonl", "test": work / f"{job}_test.jsonl", "reward": rewards}
+
+
+def classify_linearly(arguments: dict[str, Any]) -> str:
+    """Fit TF-IDF and a linear SVM to all training rows, and return a digit for each test row."""
+    train, test = (pd.read_csv(arguments[key]).to_numpy().T for key in ("data", "test"))
+    model = make_pipeline(TfidfVectorizer(ngram_range=(1, 2)), LinearSVC(random_state=0)).fit(*train)
+    return "".join("01"[int(is_right)] for is_right in model.predict(test[0]) == test[1])
 
 
 def prepare_spider(data: Path, work: Path) -> dict[str, Any]:
@@ -90,7 +118,25 @@ def prepare_spider(data: Path, work: Path) -> dict[str, Any]:
     return {"data": list(files.values()), "test": test}
 
 
+LINEAR = "a linear classifier on the pooled rows, without privacy", classify_linearly
 JOBS = {
+    "snips": Job("Seven labels", SNIPS, prepare_snips, alternative=LINEAR),
+    "banking77": Job(
+        "77 labels",
+        "`banking77/`: train.csv and test.csv (Casanueva et al., 2020)",
+        prepare_banking,
+        alternative=LINEAR,
+    ),
+    "slurp": Job(
+        "Sentences to JSON",
+        "`slurp/`: devel.jsonl and test.jsonl (Bastianelli et al., 2020)",
+        partial(prepare_converted, "slurp", "slurp"),
+    ),
+    "reading": Job(
+        "Facts, by a reward",
+        "`xquad-en/`: xquad.en.json (Artetxe et al., 2020)",
+        partial(prepare_converted, "reading", "xquad-en", reward="state_fact"),
+    ),
     "spider": Job(
         "Questions about several tables", "`spider/`: Spider 1.0 (Yu et al., 2018)", prepare_spider
     ),
@@ -111,6 +157,7 @@ JOBS = {
             "plain start": ("privacy.whiten=0", "privacy.warm_start=0"),
         },
         ("privacy.epsilon=8",),
+        LINEAR,
     ),
 }
 
@@ -122,6 +169,15 @@ def select_settings(recipe: Recipe) -> dict[str, Any]:
         {"privacy": recipe.privacy.model_dump(exclude={"units", "noise"})} if recipe.privacy.epsilon else {}
     )
     return recipe.model_dump(include=_SECTIONS, mode="json") | {"rows": rows} | privacy
+
+
+def name_commit() -> str:
+    """Return the checkout's commit, marked if anything but the docs has changed; outside git, the version."""
+    commit, changes = (
+        subprocess.run(["git", *words], cwd=ROOT, capture_output=True, text=True).stdout.strip()
+        for words in (["describe", "--always"], ["diff", "--name-only", "HEAD", "--", ":!docs"])
+    )
+    return commit + "-dirty" * bool(changes) or sf.__version__
 
 
 def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: list[Record]) -> Record:
@@ -150,14 +206,11 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
     events = sorted(
         History(folder / "history.jsonl").events("evaluate"), key=lambda one: (one.round, one.agent)
     )
-    commit = subprocess.run(
-        ["git", "describe", "--always", "--dirty"], cwd=ROOT, capture_output=True, text=True
-    )
     return {
         "job": name,
         "arm": arm,
         "seed": seed,
-        "commit": commit.stdout.strip() or sf.__version__,
+        "commit": name_commit(),
         "rounds": recipe.rounds,
         "minutes": round((earlier + result["seconds"]) / 60, 1),
         "cores": count_cores(),
@@ -167,6 +220,27 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
         "before": list({one.adapter: one.solved for one in events if one.round == 0}.values()),
         "after": list({one.adapter: one.solved for one in events if one.round == events[-1].round}.values()),
     }
+
+
+def run_alternative(name: str, data: Path, work: Path) -> Record:
+    """Return the record of a job's alternative."""
+    job = JOBS[name]
+    assert job.alternative is not None
+    solved = job.alternative[1](job.prepare(data, made(work / name)))
+    return {"job": name, "arm": ALTERNATIVE, "seed": 0, "after": [solved]}
+
+
+def describe_alternative(name: str, records: list[Record]) -> str:
+    """Return the score and the name of a job's alternative."""
+    runs, alternative = (
+        [one for one in records if (one["job"], one["arm"]) == (name, ALTERNATIVE)],
+        JOBS[name].alternative,
+    )
+    return (
+        f"{read_scores(runs, 'after')[0].mean():.3f}, {alternative[0]}"
+        if runs and alternative
+        else "not measured"
+    )
 
 
 def read_scores(records: list[Record], moment: str) -> dict[int, np.ndarray]:
@@ -196,6 +270,7 @@ def render_page(records: list[Record]) -> str:
                 ", ".join(f"{one['minutes']:.0f} on {one['cores']}" for one in runs),
                 f"{fmean(one['bytes'] for one in runs) / 1e6:.1f}",
                 ", ".join(dict.fromkeys(one["commit"] for one in runs)),
+                describe_alternative(name, records) if arm == DEFAULTS else "",
             ]
             lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(
@@ -205,8 +280,9 @@ def render_page(records: list[Record]) -> str:
             "on AMD EPYC cores. Scores are the share of test rows solved, with 95% intervals over the rows.",
             "The difference, in points, is to the start, or for a control to the defaults.",
             "`make scorecard DATA=FOLDER` runs the jobs without a record.\n",
-            "| Job | Rows | Before | After | Difference | Minutes on cores | MB sent per agent | Commit |",
-            "|---|---|---|---|---|---|---|---|",
+            "| Job | Rows | Before | After | Difference | Minutes on cores | MB sent per agent | Commit | "
+            "Alternative |",
+            "|---" * 9 + "|",
             *lines,
             "\nThe folder holds:\n",
             *dict.fromkeys(f"- {job.data}" for job in JOBS.values()),
@@ -218,6 +294,13 @@ def render_page(records: list[Record]) -> str:
 def read_records() -> list[Record]:
     """Return the recorded runs."""
     return list(json.loads(RECORDS.read_bytes())) if RECORDS.exists() else []
+
+
+def add_record(record: Record) -> None:
+    """Store a record, and rewrite the page."""
+    lines = ",\n".join(map(json.dumps, records := [*read_records(), record]))
+    write_atomically(RECORDS, f"[\n{lines}\n]\n".encode())
+    PAGE.write_text(render_page(records), encoding="utf-8")
 
 
 def main() -> None:
@@ -233,18 +316,22 @@ def main() -> None:
     options = parser.parse_args()
     if unknown := set(options.jobs) - JOBS.keys():
         parser.error(f"no job {min(unknown)!r}; the jobs are {', '.join(JOBS)}")
+    data, work = options.data.resolve(), options.work.resolve()
     for name in options.jobs or JOBS:
-        if unknown := set(options.arm or ()) - {DEFAULTS, *JOBS[name].arms}:
+        arms = [DEFAULTS, *JOBS[name].arms] + [ALTERNATIVE] * bool(JOBS[name].alternative)
+        if unknown := set(options.arm or ()) - set(arms):
             parser.error(f"{name} has no arm {min(unknown)!r}")
-        for arm in options.arm or (DEFAULTS, *JOBS[name].arms):
-            for seed in options.seed:
-                if (name, arm, seed) not in [(one["job"], one["arm"], one["seed"]) for one in read_records()]:
-                    record = run_job(
-                        name, arm, seed, options.data.resolve(), options.work.resolve(), read_records()
-                    )
-                    lines = ",\n".join(map(json.dumps, [*read_records(), record]))
-                    write_atomically(RECORDS, f"[\n{lines}\n]\n".encode())
-                PAGE.write_text(render_page(read_records()), encoding="utf-8")
+        for arm in options.arm or arms:
+            for seed in [0] if arm == ALTERNATIVE else options.seed:
+                records = read_records()
+                if (name, arm, seed) in [(one["job"], one["arm"], one["seed"]) for one in records]:
+                    continue
+                add_record(
+                    run_alternative(name, data, work)
+                    if arm == ALTERNATIVE
+                    else run_job(name, arm, seed, data, work, records)
+                )
+    PAGE.write_text(render_page(read_records()), encoding="utf-8")
 
 
 if __name__ == "__main__":

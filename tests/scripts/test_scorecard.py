@@ -28,7 +28,7 @@ STAND_INS = {
 FITTED = {"private": ("supervised", "max_new_tokens")}  # to the machine and the data
 
 
-@pytest.mark.parametrize("job", sorted({record["job"] for record in RECORDS}))
+@pytest.mark.parametrize("job", sorted({record["job"] for record in RECORDS if "settings" in record}))
 def test_the_recorded_settings_are_the_planned_ones(job, tmp_path):
     """If this fails, delete the job's records and run it again."""
     file, rows = STAND_INS[job](tmp_path)
@@ -39,8 +39,8 @@ def test_the_recorded_settings_are_the_planned_ones(job, tmp_path):
     planned = scorecard.select_settings(plan_training(request, lambda line: None))
     fill_added_options(Recipe, planned)
     for record in scorecard.read_records():
-        fill_added_options(Recipe, record["settings"])
         if (record["job"], record["arm"]) == (job, scorecard.DEFAULTS):
+            fill_added_options(Recipe, record["settings"])
             planned["learner"] |= {key: record["settings"]["learner"][key] for key in FITTED.get(job, ())}
             assert record["settings"] == planned
 
@@ -77,3 +77,13 @@ def test_spider_is_read_as_published(tmp_path):
     assert (
         row["database"] == str(arguments["data"][2]) == str(tmp_path / "spider/database/pets_1/pets_1.sqlite")
     )
+
+
+def test_the_alternative_is_scored_on_the_test_rows(tmp_path):
+    (folder := tmp_path / "banking77").mkdir()
+    (folder / "train.csv").write_text("text,category\nlost card,card\nhigh fee,fee\n")
+    (folder / "test.csv").write_text(
+        "text,category\nmy card,card\nthe fee,fee\nnew card,card\nlow fee,card\n"
+    )
+    record = scorecard.run_alternative("banking77", tmp_path, tmp_path / "work")
+    assert scorecard.describe_alternative("banking77", [record]).startswith("0.750, a linear classifier")
