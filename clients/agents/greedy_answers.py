@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import astuple, dataclass, field
 from pathlib import Path
 from statistics import fmean
-from typing import Any
+from typing import Any, cast
 
 from clients.agents.shared_work import compute_parts
 from symphony_fl.build.learners import grpo_settings, task_form
@@ -61,7 +61,11 @@ class Answers:
         if not (rows := self.list_rows()[:MAX_INSPECTED]):
             return {}
         texts = [(task.prompt, answer.text, task.answer) for task, answer in rows]
-        return measure_degeneration(*zip(*texts, strict=True)) | {
+        statistics = measure_degeneration(*zip(*texts, strict=True))
+        for name in dict.fromkeys(task.skill for task, _ in rows):
+            own = [(task, answer.text, answer.score) for task, answer in rows if task.skill == name]
+            statistics |= cast(PromptAnswer, get_skill(name)).inspect_answers(own)
+        return statistics | {
             "length": fmean(answer.tokens for _, answer in rows),
             "truncated": fmean(answer.truncated for _, answer in rows),
         }

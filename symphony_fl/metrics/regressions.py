@@ -32,6 +32,11 @@ def describe_regressions(result: Mapping[str, Any]) -> list[str]:
         lines.append(f"worse than at the start: agent {', '.join(worse)} solves fewer held-out tasks")
     if result.get("best_rounds") == [0]:
         lines.append("training made validation worse, so the result is the initial adapter")
+    if result.get("completions", {}).get("uncalled_tools"):
+        lines.append(
+            "an environment that often fails has a tool that no test episode called; read the episodes with "
+            "`symphony report`, and if the tool is needed, train longer or with another seed"
+        )
     if result.get("stopped_by") == "divergence":
         lines.append("training diverged; lower learner.learning_rate")
     if result.get("earlier_unavailable"):

@@ -38,6 +38,7 @@ from symphony_fl.learning.rl.sampling import decode_completions
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.reward_functions import save_definition
 from symphony_fl.metrics.history import History
+from symphony_fl.metrics.regressions import describe_regressions
 from symphony_fl.storage.checkpoints import read_committed_adapter
 from symphony_fl.training.plan import TrainRequest, plan_training
 
@@ -354,3 +355,19 @@ def test_a_spreadsheet_reaches_reset_whatever_its_case_and_a_bad_cell_names_its_
         file.write_text(text + row)
         with pytest.raises(sf.RecipeError, match=rf"rows.csv, \w+ 42: .*{message}"):
             plan_episodes(model, [str(file)], env=env)
+
+
+def test_an_uncalled_tool_is_reported_only_if_tasks_fail(model, tmp_path):
+    data, env = write_vault(tmp_path)
+    recipe = plan_episodes(model, [data], env=env)
+    skill, look = (
+        build_row_skill(recipe, recipe.tasks.rows[0]),
+        'call: look(place="unlock(")\nresult: unlock(1)',
+    )
+    for text, score, warns in (
+        (look, 0, True),
+        (look, 1, False),
+        (f"{look}\ncall: unlock(code=1)", 0, False),
+    ):
+        statistics = skill.inspect_answers([(skill.get_task(0), text, score)])
+        assert bool(describe_regressions({"completions": statistics})) == warns

@@ -6,6 +6,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache, partial
+from statistics import fmean
 from typing import TYPE_CHECKING, Any, ClassVar
 
 import numpy as np
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
     from symphony_fl.learning.prompts.task_form import TaskForm
 
 GENERATED = "generated tasks"  # the `path` of a skill without rows
+WEAK_SCORE = 0.75
 
 
 @dataclass(frozen=True)
@@ -133,6 +135,24 @@ class EnvironmentSkill(PromptAnswer):
     def break_down(self, task: Task, completion: str, score: float) -> dict[str, float]:
         kind = name_kind(_list_columns(task.example))
         return {kind: score} if kind in self.kinds and len(self.kinds) > 1 else {}
+
+    def inspect_answers(self, answers: Sequence[tuple[Task, str, float]]) -> dict[str, float]:
+        """Count the tools that no episode called, in environments that often fail. Their names are private."""
+        toolkit, uncalled = self.load_toolkit(), 0
+        for name, tools in toolkit.signatures.items():
+            own = [
+                (text, score)
+                for task, text, score in answers
+                if toolkit.route(_list_columns(task.example)) == name
+            ]
+            calls = "\n".join(
+                step for text, _ in own for role, step in parse_transcript(text) if role == "call"
+            )
+            if own and fmean(score for _, score in own) < WEAK_SCORE:
+                uncalled += len(
+                    {tool["name"] for tool in tools} - {line.partition("(")[0] for line in calls.splitlines()}
+                )
+        return {"uncalled_tools": float(uncalled)}
 
     def score(
         self,

@@ -358,6 +358,10 @@ class PromptAnswer:
         """Return the part of a completion that addresses the user, and the reason if there is none."""
         return completion, ""
 
+    def inspect_answers(self, answers: Sequence[tuple[Task, str, float]]) -> dict[str, float]:
+        """Return further statistics of an evaluation's tasks, completions and scores."""
+        return {}
+
     def build_vote(self, task: Task) -> Vote | None:
         """Return the vote that chooses a task's answer; None for the greedy completion."""
         return None
