@@ -14,6 +14,7 @@ from llguidance.hf import from_tokenizer
 
 from symphony_fl.learning.model.base_model import load_base
 from symphony_fl.learning.model.model_check import ModelError
+from symphony_fl.learning.model.modules.module_forward import name_cache_argument
 from symphony_fl.learning.model.tokenizer import with_plain_text
 from symphony_fl.requests.planning import Messages, PlanError
 
@@ -101,7 +102,8 @@ class LocalModel:
         Raises PlanError if the model returns no cache.
         """
         ids = torch.tensor([tokens], device=self._base.device)
-        output = self._base.model(input_ids=ids, past_key_values=cache, use_cache=True, logits_to_keep=1)
+        cached = {name_cache_argument(self._base.model): cache}
+        output = self._base.model(input_ids=ids, use_cache=True, logits_to_keep=1, **cached)
         if (cache := getattr(output, "past_key_values", None)) is None:
             raise PlanError("the model has no key-value cache")
         return output.logits[0, -1].float().cpu(), cache

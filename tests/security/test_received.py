@@ -65,7 +65,7 @@ REFERENCES = [
     ["strategy", "name", "description", "model.name", "tasks.skills", "tracking.uri", "rounds", "model"],
 )
 def test_received_recipes_are_not_interpolated(path: str, text: str) -> None:
-    OmegaConf.register_new_resolver("planted", lambda: SECRET, replace=True)
+    OmegaConf.register_resolver("planted", lambda: SECRET, replace=True)
     try:
         said = _refusal(_with(path, [text] if path == "tasks.skills" else text))
     finally:

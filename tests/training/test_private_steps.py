@@ -13,6 +13,7 @@ from symphony_fl.build.learners import recipe_learner, recipe_start
 from symphony_fl.build.privacy import make_private
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import load_base
+from symphony_fl.learning.model.modules.module_forward import name_cache_argument
 from symphony_fl.learning.privacy import learner as private
 from symphony_fl.learning.privacy.accounting import Steps, calibrate_noise, compute_epsilon
 from symphony_fl.learning.privacy.budget import Budget, charge_step, read_budget, write_budget
@@ -61,6 +62,7 @@ def flatten(parts):
 
 @pytest.mark.parametrize("plain", [True, False])
 @pytest.mark.parametrize("template", ["{text}", "Read this ticket, and then name its topic: {text}"])
+@pytest.mark.filterwarnings("ignore:Full backward hook is firing")  # Opacus's hook on the first trained layer
 def test_clipped_gradients_equal_those_of_opacus(build, plain, template):
     """Opacus gets a long fixed prefix as a cache too."""
     from opacus import GradSampleModule
@@ -88,7 +90,7 @@ def test_clipped_gradients_equal_those_of_opacus(build, plain, template):
     with torch.no_grad():
         cache = policy.model(torch.tensor([prefix] * 6), use_cache=True).past_key_values if prefix else None
     model = GradSampleModule(policy.model.train(), loss_reduction="sum", strict=False)
-    logits = model(ids, past_key_values=cache).logits
+    logits = model(ids, **{name_cache_argument(policy.model): cache}).logits
     torch.nn.functional.cross_entropy(logits[:, :-1].mT, labels[:, 1:], reduction="sum").backward()
     options = {"noise_multiplier": 0.0, "max_grad_norm": learner.clip, "expected_batch_size": 6}
     DPOptimizer(torch.optim.SGD(learner.parameters), **options, loss_reduction="sum").pre_step()

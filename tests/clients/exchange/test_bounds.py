@@ -81,6 +81,7 @@ def test_honest_changes_beyond_the_bound_are_sent_later(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("rule", ["epidemic", "average"])
+@pytest.mark.filterwarnings("ignore:overflow encountered")
 def test_an_agent_with_a_diverged_state_rolls_back_and_continues(tmp_path: Path, rule: str) -> None:
     """A state stored without the bounds may have diverged, and must not fail every round."""
     network = Neighbourhood(tmp_path, "gossip", "agents=2", f"exchange.rule={rule}")

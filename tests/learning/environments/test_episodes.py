@@ -99,6 +99,7 @@ def test_tokens_rewards_loss_and_gradient_equal_those_of_trl(play, tmp_path, mon
     from transformers import AutoModelForCausalLM, AutoTokenizer
     from trl import GRPOConfig, GRPOTrainer
 
+    from symphony_fl.learning.rl.trl_grpo import CHECKPOINTING_ARGUMENT
     from symphony_fl.learning.skills.reward_imports import import_source
 
     scripts = [*MIXED[:3], [call("unlock", code=1), call("absent"), DONE]]
@@ -122,7 +123,7 @@ def test_tokens_rewards_loss_and_gradient_equal_those_of_trl(play, tmp_path, mon
     module, row = import_source(str(tmp_path / "own.py")), play.tasks[0].example.columns
     monkeypatch.setenv("TRL_EXPERIMENTAL_SILENCE", "1")
     settings = {"num_generations": 4, "per_device_train_batch_size": 4, "max_completion_length": 900}
-    settings |= {"use_cpu": True, "bf16": False, "gradient_checkpointing": False, "report_to": "none"}
+    settings |= {"use_cpu": True, "bf16": False, CHECKPOINTING_ARGUMENT: False, "report_to": "none"}
     trainer = GRPOTrainer(
         model,
         module.count_turns,

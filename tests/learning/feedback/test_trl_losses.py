@@ -21,13 +21,14 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import load_base, load_tokenizer
 from symphony_fl.learning.model.modules.peft_adapters import share_weights
 from symphony_fl.learning.rl.batches import TextRows, encoded
+from symphony_fl.learning.rl.trl_grpo import CHECKPOINTING_ARGUMENT
 from symphony_fl.toy import taste
 
 torch.set_num_threads(1)
 
 ALWAYS: dict[str, Any] = {
     "bf16": False,  # TRL's default is True, on a CPU as well
-    "gradient_checkpointing": False,
+    CHECKPOINTING_ARGUMENT: False,
     "report_to": "none",
     "use_cpu": True,
     "disable_tqdm": True,

@@ -151,7 +151,7 @@ def test_loss_and_gradient_by_hand(normalization: str, expected: float) -> None:
         normalization=normalization,
         max_tokens=5,
     )
-    assert float(loss) == pytest.approx(expected, rel=1e-6)
+    assert loss.item() == pytest.approx(expected, rel=1e-6)
     loss.backward()
     # only the first token is neither clipped nor masked: d(-ratio A)/d(logprob) = -1 over the divisor
     divisor = {"dr_grpo": 10, "token": 3, "sequence": 4}[normalization]

@@ -124,7 +124,12 @@ async def world(folder: Path) -> AsyncGenerator[World, None]:
     taken = _listener()
     server = uvicorn.Server(
         uvicorn.Config(
-            behind, log_level="warning", ssl_certfile=str(certificate), ssl_keyfile=str(key), lifespan="off"
+            behind,
+            log_level="warning",
+            ssl_certfile=str(certificate),
+            ssl_keyfile=str(key),
+            lifespan="off",
+            ws="none",
         )
     )
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)

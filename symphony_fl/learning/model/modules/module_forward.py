@@ -40,10 +40,7 @@ class ModuleForward(BudgetedForward):
         self._model: Any = model
         self._head = _unwrap_peft(model).get_output_embeddings()
         self._head_dtype = torch.float32
-        arguments = inspect.signature(_unwrap_peft(model).forward).parameters
-        self._cache_name = next(
-            (name for name in ("cache", "cache_params") if name in arguments), "past_key_values"
-        )
+        self._cache_name = name_cache_argument(model)
         self._transforms_logits = False  # by scaling or soft-capping; detected in `states`
         self._layers = list_layers(model)
         self.device = next(model.parameters()).device
@@ -281,6 +278,12 @@ def _list_linear_layers(model: LlamaForCausalLM) -> Sequence[Any]:
         for name, layer in part.named_children()
         if name.endswith("_proj")
     ]
+
+
+def name_cache_argument(model: torch.nn.Module) -> str:
+    """Return the keyword of a model's cache, which depends on its family and on the version of transformers."""
+    arguments = inspect.signature(_unwrap_peft(model).forward).parameters
+    return next((name for name in ("cache", "cache_params") if name in arguments), "past_key_values")
 
 
 def _unwrap_peft(model: torch.nn.Module) -> Any:

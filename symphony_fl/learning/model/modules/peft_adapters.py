@@ -43,6 +43,7 @@ def attach(model: PreTrainedModel, settings: AdapterSettings) -> PeftModel:
         target_modules=targets if isinstance(targets, str) else list(targets),
         exclude_modules=beside_text(model) or None,
         lora_dropout=settings.dropout,
+        fan_in_fan_out=any(isinstance(module, Conv1D) for module in model.modules()),
         bias="none",
         task_type="CAUSAL_LM",
     )
