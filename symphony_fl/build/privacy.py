@@ -13,6 +13,7 @@ from symphony_fl.build.components import build_row_skill
 from symphony_fl.build.sources import Report, get_source
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
+from symphony_fl.data.seed_questions import read_seed_questions
 from symphony_fl.environment import MissingExtraError, require_extra
 from symphony_fl.learning.privacy.accounting import Steps, compute_epsilon
 from symphony_fl.learning.privacy.budget import charge_step, read_budget
@@ -67,16 +68,15 @@ def can_prepare_start(recipe: Recipe) -> bool:
 def build_public_start(recipe: Recipe) -> PublicStart:
     """Return the teacher of the initial adapter. Its rows are bundled questions in the recipe's template and labels."""
     from symphony_fl.learning.privacy.public_start import PublicStart, invent_labelled
-    from symphony_fl.sources.documents.grounded.warm_start import load_seed_questions
 
     skill, seeds, options = (
         build_row_skill(recipe, recipe.tasks.rows[0]),
-        load_seed_questions(),
+        read_seed_questions(),
         recipe.privacy,
     )
     pairs = zip(seeds[::2][:WHITENING_ROWS], cycle(skill.labels or [""]))
-    probes = [replace(skill.request(one.question), answer=label or one.answer) for one, label in pairs]
-    batches = invent_labelled(skill, [one.question for one in seeds], options.warm_start, WARM_BATCH)
+    probes = [replace(skill.request(text), answer=label or answer) for (_, text, answer), label in pairs]
+    batches = invent_labelled(skill, [text for _, text, _ in seeds], options.warm_start, WARM_BATCH)
     return PublicStart(probes, options.whiten, batches, recipe.learner.learning_rate * WARM_RATE_FACTOR)
 
 

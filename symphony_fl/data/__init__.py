@@ -13,5 +13,6 @@ conversations.py  conversations as text: JSON and Human/Assistant transcripts
 labels.py       spellings and sets of class labels; tool_calls.py: tools and their calls as text
 templates.py    prompt templates over columns
 partitions.py   division of rows among agents
+seed_questions.py  bundled questions for initial adapters
 errors.py       the errors of this package
 """

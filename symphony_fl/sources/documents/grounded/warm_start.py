@@ -7,13 +7,12 @@ same steps, and the result is cached as their common start.
 
 from __future__ import annotations
 
-import json
 import logging
 from dataclasses import dataclass
-from pathlib import Path
 
 import numpy as np
 
+from symphony_fl.data.seed_questions import read_seed_questions
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.targets import format_target
@@ -31,10 +30,7 @@ logger = logging.getLogger(__name__)
 
 def load_seed_questions() -> list[Question]:
     """Return the bundled examples."""
-    lines = Path(__file__).with_name("seed_questions.jsonl").read_text(encoding="utf-8").splitlines()
-    return [
-        Question(row["context"], *pair) for row in map(json.loads, lines) for pair in row["questions"].items()
-    ]
+    return [Question(*row) for row in read_seed_questions()]
 
 
 @dataclass(frozen=True)
