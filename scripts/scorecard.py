@@ -171,6 +171,11 @@ def select_settings(recipe: Recipe) -> dict[str, Any]:
     return recipe.model_dump(include=_SECTIONS, mode="json") | {"rows": rows} | privacy
 
 
+def select_runs(records: list[Record], name: str, arm: str) -> list[Record]:
+    """Return the records of one arm of a job."""
+    return [one for one in records if (one["job"], one["arm"]) == (name, arm)]
+
+
 def name_commit() -> str:
     """Return the checkout's commit, marked if anything but the docs has changed; outside git, the version."""
     commit, changes = (
@@ -187,7 +192,7 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
     if not (folder / "recipe.json").exists():
         overrides = list(job.options)
         if arm != DEFAULTS:
-            first = next((one for one in records if (one["job"], one["arm"]) == (name, DEFAULTS)), None)
+            first = next(iter(select_runs(records, name, DEFAULTS)), None)
             if first is None:
                 sys.exit(f"{name}: run the arm {DEFAULTS!r} before {arm!r}")
             overrides += [*job.arms[arm], f"rounds={first['rounds']}"]
@@ -232,10 +237,7 @@ def run_alternative(name: str, data: Path, work: Path) -> Record:
 
 def describe_alternative(name: str, records: list[Record]) -> str:
     """Return the score and the name of a job's alternative."""
-    runs, alternative = (
-        [one for one in records if (one["job"], one["arm"]) == (name, ALTERNATIVE)],
-        JOBS[name].alternative,
-    )
+    runs, alternative = select_runs(records, name, ALTERNATIVE), JOBS[name].alternative
     return (
         f"{read_scores(runs, 'after')[0].mean():.3f}, {alternative[0]}"
         if runs and alternative
@@ -252,10 +254,7 @@ def render_page(records: list[Record]) -> str:
     """Return the Markdown page of the records."""
     lines = []
     for name, job in JOBS.items():
-        arms = {
-            arm: [one for one in records if (one["job"], one["arm"]) == (name, arm)]
-            for arm in (DEFAULTS, *job.arms)
-        }
+        arms = {arm: select_runs(records, name, arm) for arm in (DEFAULTS, *job.arms)}
         for arm, runs in ((arm, runs) for arm, runs in arms.items() if runs):
             before, after = read_scores(runs, "before"), read_scores(runs, "after")
             rows, mean = len(runs[0]["after"][0]), fmean(one.mean() for one in after.values())
@@ -324,7 +323,7 @@ def main() -> None:
         for arm in options.arm or arms:
             for seed in [0] if arm == ALTERNATIVE else options.seed:
                 records = read_records()
-                if (name, arm, seed) in [(one["job"], one["arm"], one["seed"]) for one in records]:
+                if any(one["seed"] == seed for one in select_runs(records, name, arm)):
                     continue
                 add_record(
                     run_alternative(name, data, work)

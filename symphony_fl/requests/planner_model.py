@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Mapping
 from copy import deepcopy
+from functools import cached_property
 from typing import Any
 
 import torch
@@ -96,13 +97,17 @@ class LocalModel:
             self._prefix_cache, self._prefix = self._forward(prefix, None)[1], prefix
         return deepcopy(self._prefix_cache), len(prefix)
 
+    @cached_property
+    def _cache_name(self) -> str:
+        return name_cache_argument(self._base.model)
+
     def _forward(self, tokens: list[int], cache: Any) -> tuple[torch.Tensor, Any]:
         """Run tokens after a key-value cache, and return (last logits on the CPU, new cache).
 
         Raises PlanError if the model returns no cache.
         """
         ids = torch.tensor([tokens], device=self._base.device)
-        cached = {name_cache_argument(self._base.model): cache}
+        cached = {self._cache_name: cache}
         output = self._base.model(input_ids=ids, use_cache=True, logits_to_keep=1, **cached)
         if (cache := getattr(output, "past_key_values", None)) is None:
             raise PlanError("the model has no key-value cache")
