@@ -106,7 +106,7 @@ def _preload(folder: Path) -> None:
     from symphony_fl.learning.model.model_check import ModelError
 
     recipe = recipe_from_json((folder / "recipe.json").read_text(encoding="utf-8"), files=True)
-    if recipe.model.quantization != "none":
+    if recipe.model.quantization != "none" or recipe.cohorts.models:
         return
     if _fork_is_child():
         _run_and_exit(partial(ensure_built, recipe.model.name))

@@ -67,6 +67,7 @@ def restore_roster(roster: Roster, folder: Path) -> bool:
             {},
             version=identity["version"],
             start=state.agents[agent].start,
+            cohort=identity.get("cohort", 0),
         )
         for agent, identity in stored.items()
     )
@@ -307,6 +308,12 @@ class Autonomous:
         log(INFO, "symphony: %s", fullest.describe())
         for warning in warnings:
             log(WARNING, "symphony: warning: %s", warning)
+        cohorts = {member.agent: member.cohort for member in self._roster.members()}
+        states = {
+            (cohorts.get(agent, 0), link.progress.state)
+            for agent, link in links.items()
+            if link.progress and link.progress in ended
+        }
         return {
             "member_rounds": fullest.model_dump(mode="json")["members"],
             "member_warnings": warnings,
@@ -315,7 +322,7 @@ class Autonomous:
             **(
                 {"revoked_agents": sorted(removed)} if (removed := self._members.log.schedule.removed) else {}
             ),
-            "states_agree": len({progress.state for progress in ended}) == 1,
+            "states_agree": len(states) == len(dict(states)),
             "dropped_reports": {
                 str(agent): state.dropped for agent, state in agents.items() if state.dropped
             },

@@ -1,4 +1,4 @@
-"""Agreement on theta_0. Agents of one rank need bit-identical initial adapters, or their updates are
+"""Agreement on theta_0. Agents of one cohort need bit-identical initial adapters, or their updates are
 meaningless.
 
 If theta_0 is trained, each machine trains its own, and different CPUs may round it differently. The minority
@@ -27,7 +27,7 @@ START_QUERY = "query.start"
 
 
 def agree_on_start(grid: Grid, roster: Roster, recipe: Recipe, config: ConfigRecord) -> None:
-    """Give the agents of each LoRA rank the majority's initial adapter (theta_0), and reject later agents with another.
+    """Give the agents of each cohort the majority's initial adapter (theta_0), and reject later agents with another.
 
     Parameters
     ----------
@@ -39,12 +39,14 @@ def agree_on_start(grid: Grid, roster: Roster, recipe: Recipe, config: ConfigRec
         Agents differ and do not gossip, or one could not send or adopt a theta_0.
     """
     expected: dict[int, str] = {}
-    ranks = {agent: agent_rank(recipe, agent) for agent in range(recipe.places)}
-    for rank in set(ranks.values()):
-        same_rank = [member for member in roster.members() if ranks[member.agent] == rank]
-        if not same_rank:
+    models = {member.agent: member.cohort for member in roster.members()}
+    known = models if recipe.cohorts.models else range(recipe.places)
+    cohorts = {agent: (models.get(agent, 0), agent_rank(recipe, agent)) for agent in known}
+    for cohort in set(cohorts.values()):
+        alike = [member for member in roster.members() if cohorts[member.agent] == cohort]
+        if not alike:
             continue
-        starts = Counter(member.start for member in same_rank)
+        starts = Counter(member.start for member in alike)
         if recipe.adapter.earlier_run and set(starts) == {""}:
             raise RosterError(
                 f"adapter.start = {recipe.adapter.start!r}: no device holds an adapter of that run; "
@@ -53,9 +55,9 @@ def agree_on_start(grid: Grid, roster: Roster, recipe: Recipe, config: ConfigRec
         majority = max(starts, key=lambda start: (bool(start), starts[start]))
         if len(starts) > 1:
             if not recipe.gossips:
-                raise RosterError(f"the agents have different initial adapters ({_format_starts(same_rank)})")
-            _distribute_start(grid, roster, same_rank, majority, config, recipe.limits.round_timeout)
-        expected |= {agent: majority for agent in ranks if ranks[agent] == rank}
+                raise RosterError(f"the agents have different initial adapters ({_format_starts(alike)})")
+            _distribute_start(grid, roster, alike, majority, config, recipe.limits.round_timeout)
+        expected |= {agent: majority for agent in cohorts if cohorts[agent] == cohort}
     roster.begin_with(expected)
 
 

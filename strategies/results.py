@@ -22,6 +22,7 @@ from symphony_fl.launch.progress import Step
 from symphony_fl.learning.skills import SkillError
 from symphony_fl.learning.skills.datasets.sources import list_sample_skills
 from symphony_fl.metrics.capabilities import by_did, capability_vectors, network_figures, skill_scores
+from symphony_fl.metrics.cohorts import summarize_cohorts
 from symphony_fl.metrics.history import History
 from symphony_fl.metrics.privacy import summarize_privacy
 from symphony_fl.metrics.regressions import describe_regressions
@@ -65,6 +66,7 @@ def publish(
         **_summarize_learning(recipe, history),
         **_summarize_rows(recipe, history),
         **summarize_privacy(history),
+        **summarize_cohorts(history, _group_by_model(recipe, roster)),
         **(outcome or {}),
         "samples": _count_samples(recipe, history),
         "parts": parts(recipe, history),
@@ -72,7 +74,7 @@ def publish(
         "runtime": runtime,
         "agents": recipe.agents,
         "strategy": recipe.strategy.name,
-        "model": recipe.model.name,
+        "model": recipe.base_models,
         "task": hash_task(recipe),
         "recipe_digest": recipe.digest,
         "run": folder.name,
@@ -106,6 +108,14 @@ def publish(
         _publish_capabilities(recipe, folder, roster, history, tracker)
     _publish_adapters(recipe, folder, roster, history, tracker)
     tracker.finish("FINISHED" if status == "completed" else "FAILED")
+
+
+def _group_by_model(recipe: Recipe, roster: Roster) -> dict[str, list[int]]:
+    """Return the agents of each base model; empty for a run with one."""
+    agents: dict[str, list[int]] = {}
+    for member in roster.members() if recipe.cohorts.models else ():
+        agents.setdefault(recipe.select_cohort(member.cohort).model.name, []).append(member.agent)
+    return agents
 
 
 def _count_samples(recipe: Recipe, history: History) -> int:
@@ -293,7 +303,7 @@ def _publish_adapters(
         adapter = home_folder(folder, member.agent) / "adapter"
         if adapter.is_dir():  # agents on devices keep theirs
             tags = {
-                "base": recipe.model.name,
+                "base": recipe.select_cohort(member.cohort).model.name,
                 "base.digest": member.base,
                 "recipe": recipe.name,
                 "recipe.digest": recipe.digest,

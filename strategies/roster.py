@@ -62,6 +62,7 @@ class Roster:
     greeting : the handshake that is sent to every node
     last_round : the highest round that an agent may report
     places : the number of agents plus late joiners, which are numbered after them; None for no late joiners
+    models : the number of base models
 
     Attributes
     ----------
@@ -74,7 +75,9 @@ class Roster:
         greeting: ConfigRecord,
         last_round: int = ROUND_LIMIT,
         places: int | None = None,
+        models: int = 1,
     ) -> None:
+        self._models = models
         self.agents = agents
         self.places = places or agents
         self.guests: set[int] = set()
@@ -87,7 +90,7 @@ class Roster:
         self._present: set[int] = set()
         self._faults: dict[int, str] = {}
         self._retry_at: dict[int, float] = {}  # failed node -> monotonic time of the retry
-        self._base = ""  # base model digest, which later agents must match
+        self._bases: dict[int, str] = {}  # cohort -> base model digest, which later agents must match
         self._starts: dict[int, str] = {}  # agent -> required digest of its initial adapter
 
     def gather(self, grid: Grid, timeout: float, least: int = 0) -> None:
@@ -127,17 +130,17 @@ class Roster:
                     f"no new agent joined for {now - joined_at:.0f} s; {self._describe_attendance()}{hint}"
                 )
             time.sleep(POLL_SECONDS)
-        bases = {member.base for member in self.members()}
-        if len(bases) > 1:
+        bases = {member.cohort: member.base for member in self.members()}
+        if any(member.base != bases[member.cohort] for member in self.members()):
             listing = ", ".join(f"agent {m.agent}: {m.base}" for m in self.members())
             raise RosterError(f"the agents have different base models ({listing})")
-        self._base = bases.pop()
+        self._bases = bases
 
     def restore(self, members: Iterable[Member]) -> None:
         """Add the members of an earlier server. They must return with the same key, base model and initial adapter."""
         for member in members:
             self._members[member.agent], self._starts[member.agent] = member, member.start
-            self._base = member.base
+            self._bases[member.cohort] = member.base
             if member.agent >= self.agents:
                 self.guests.add(member.agent)
 
@@ -280,6 +283,7 @@ class Roster:
         """Return each agent's identity by agent number, for display."""
         return {
             str(m.agent): {"did": m.did, "node": str(m.node), "base": m.base, "version": m.version}
+            | ({"cohort": m.cohort} if self._models > 1 else {})
             for m in self.members()
         }
 
@@ -321,9 +325,13 @@ class Roster:
 
     def _describe_mismatch(self, member: Member) -> str:
         """Describe how a member's base model or initial adapter differs from the run's; empty if neither does."""
-        start = self._starts.get(member.agent, member.start)
+        if not 0 <= member.cohort < self._models:
+            return f"agent {member.agent}: has model {member.cohort}, but the run has {self._models}"
+        # With several models, a joiner's start is known only from the cohort that it chose.
+        alike = (one.agent for one in self.members() if self._models > 1 and one.cohort == member.cohort)
+        start = self._starts.get(member.agent, self._starts.get(next(alike, -1), member.start))
         for component, actual, expected in (
-            ("base model", member.base, self._base or member.base),
+            ("base model", member.base, self._bases.get(member.cohort, member.base)),
             ("initial adapter", member.start, start),
         ):
             if actual != expected:

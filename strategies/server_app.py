@@ -116,7 +116,7 @@ def run_rounds(grid: Grid, run: Run) -> None:
     recipe, folder = run.recipe, run.folder
     log(INFO, "symphony: recipe %s (digest %s), folder %s", recipe.name, recipe.digest, folder)
     greeting = pack_greeting(run.name, recipe)
-    roster = Roster(recipe.agents, greeting, last_round(recipe), recipe.capacity)
+    roster = Roster(recipe.agents, greeting, last_round(recipe), recipe.capacity, len(recipe.list_cohorts()))
     started = time.monotonic()
     resuming = (folder / AGENTS).exists()
     if resuming:  # before anything is written, so that a rejected resume leaves the run unchanged
@@ -165,7 +165,8 @@ def _run_strategy(grid: Grid, run: Run, roster: Roster, history: History, tracke
     recipe, config = run.recipe, run.build_config()
     write_json(run.folder / AGENTS, roster.summary())
     for member in roster.members():
-        tracker.tag_agent(member.agent, {"did": member.did, "base": member.base})
+        model = recipe.select_cohort(member.cohort).model.name
+        tracker.tag_agent(member.agent, {"did": member.did, "base": member.base, "model": model})
     rounds = 0 if recipe.open_ended else recipe.rounds
     recorder = Recorder(
         history,
@@ -176,7 +177,7 @@ def _run_strategy(grid: Grid, run: Run, roster: Roster, history: History, tracke
         skills=recipe.tasks.skills,
         direct=recipe.exchange.transport != "superlink",
         places=recipe.capacity,
-        mismatch_limit=derive_mismatch_limit(recipe),
+        mismatch_limit=max(map(derive_mismatch_limit, recipe.list_cohorts())),
         stopping=EarlyStopping(
             history,
             rounds,

@@ -218,7 +218,9 @@ def _check_launch(
     """
     check_tracking(recipe, resumed)
     check_feasible(recipe, in_process)
-    run_preflight(recipe, progress or _log_preflight, local=True, resuming=resumed is not None)
+    report = progress or _log_preflight
+    for cohort in recipe.list_cohorts():
+        run_preflight(cohort, report, local=True, resuming=resumed is not None)
 
 
 def _run(recipe: Recipe, folder: Path, in_process: bool, progress: Progress | None) -> Result:

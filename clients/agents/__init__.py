@@ -6,6 +6,7 @@ earlier_runs.py     a start from an earlier run's adapter, and the gains of idle
 relay.py            summing a subtree's updates (`exchange.rule=tree`)
 known_keys.py       the mapping from agents to keys
 task_sharing.py     tasks sent to and received from neighbours; executor_credit.py: their time budget
+solution_sharing.py solutions sent to and received from other cohorts
 agent_ledger.py     the agent's signed records and its neighbours' (`ledger`)
 answering.py        bids and answers for other agents' requests (`requests`)
 common_start.py     adopting a neighbour's theta_0 when the local CPU rounded it differently

@@ -17,6 +17,7 @@ from clients.agents.base_agent import BaseAgent
 from clients.agents.earlier_runs import SPENT, take_gain
 from clients.agents.evaluation import evaluation
 from clients.agents.layers import EncryptionLayer, Layer, LedgerLayer, Messages, RoundWork, TaskLayer
+from clients.agents.solution_sharing import SolutionSharing
 from clients.agents.task_sharing import TaskSharing, compared, waiting
 from clients.agents.trace import Trace
 from clients.agents.validation import is_due_before, read_selfplay_share, validate_adapter
@@ -33,12 +34,11 @@ from symphony_fl.build.feedback import feedback_figures, store_path, with_lesson
 from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_reward
 from symphony_fl.build.privacy import make_private, measure_spending
 from symphony_fl.build.samplers import name_reward_cells
-from symphony_fl.config.learning import SharedRewardOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.exchange.flat import digest
 from symphony_fl.exchange.messages.header import MAX_REPORTS, RewardReport
 from symphony_fl.learning.memory.episodes import Episode
-from symphony_fl.learning.report import LearnReport, average_scores
+from symphony_fl.learning.report import Attempt, LearnReport, average_scores
 from symphony_fl.learning.rl.rewards import take_reward_metrics
 from symphony_fl.learning.skipped import LogitsNotFinite
 from symphony_fl.learning.tasks.task_sharing import Proposal
@@ -62,7 +62,6 @@ class Agent(BaseAgent):
         model_args = self.base, self.policy.layout, self.initial
         exchange = _EXCHANGES[recipe.autonomous, recipe.aggregates]
         self.exchange = exchange(self.key, number, recipe, run, *model_args, self.state.arrays)
-        self.letters = TaskSharing(self.key, self.exchange.session.run, recipe)
         # The transport of an autonomous run encrypts everything already.
         is_encrypted = recipe.exchange.encryption == "edge" and not recipe.autonomous
         self.encryption = EdgeEncryption(self.exchange) if is_encrypted else None
@@ -76,6 +75,10 @@ class Agent(BaseAgent):
         reward_state = self.kept("reward/")
         if reward_state:
             self.reward.load_state(reward_state)
+        self._attempts: tuple[Attempt, ...] = ()  # of this round
+        shares = recipe.cohorts.share and recipe.gossips
+        self._solutions = SolutionSharing(self, self.exchange, self.reward) if shares else None
+        self.letters = self._solutions or TaskSharing(self.key, self.exchange.session.run, recipe)
         self.trace = Trace(home.folder, recipe.tracking.trace)
         self.ledger = AgentLedger(home, recipe, self.exchange, self.state) if recipe.ledger else None
         self._layers: list[Layer] = [
@@ -216,6 +219,8 @@ class Agent(BaseAgent):
         if is_due_before(self.recipe, round):
             self.policy.set(self.state.adapter)
             self.metrics |= validate_adapter(self.policy, self.recipe, round - 1, self.home.folder)
+        if self.exchange.cohort:
+            scale *= self.exchange.cohort.compute_scale(self.exchange.list_members(round))
         return self._improve(round, steps, scale)
 
     def copy_state(self) -> State:
@@ -229,7 +234,7 @@ class Agent(BaseAgent):
         self.state.arrays = earlier.arrays
         self._roll_back(earlier)
         self.state.adapter = self.exchange.start(self.state.adapter)
-        self.shared, self.earned, self.level_scores = (), {}, {}
+        self.shared, self.earned, self.level_scores, self._attempts = (), {}, {}, ()
         take_reward_metrics(self.recipe.tasks.skills)
 
     def seal_round(self, round: int, averaged: dict[str, float]) -> Report:
@@ -240,8 +245,8 @@ class Agent(BaseAgent):
         self.metrics |= sealed.metrics
         outbox: Messages = sealed.outbox
         for layer in self._layers:
-            outbox = layer.seal(outbox, RoundWork(round, self.shared, self.earned))
-        self.state.tasks = []
+            outbox = layer.seal(outbox, RoundWork(round, self.shared, self.earned, self._attempts))
+        self.state.tasks = self.letters.retain(self.state)
         self.state.relay = {}
         return self.finish(round, averaged, self.adapter_digest(), dict(outbox))
 
@@ -257,6 +262,8 @@ class Agent(BaseAgent):
             self.recipe, self.policy, self.number, round, self.initial, self.feedback
         )
         self.metrics |= task_metrics | feedback_metrics
+        if self.recipe.cohorts.models:
+            self.metrics[f"accuracy_cohort/{self.recipe.cohort}"] = task_metrics["accuracy/mean"]
         for layer in self._layers:
             layer.record_evaluation(task_metrics, solved)
         self.trace.evaluated(round, self.state.adapter - self.initial)
@@ -314,8 +321,11 @@ class Agent(BaseAgent):
         self.metrics |= {f"reward_shared/{skill}": value for skill, value in shared.items()}
         if share := read_selfplay_share(self.recipe, round, self.home.folder):
             self.metrics["selfplay/share"] = share
-        inputs = self.memory, shared, waiting(self.state), self.initial
-        tasks = recipe_learner(self.recipe, self.policy, self.number, *inputs, share=share or 1.0)
+        inputs = self.memory, shared, () if self._solutions else waiting(self.state), self.initial
+        solutions = self._solutions.draw_solutions(round) if self._solutions else {}
+        tasks = recipe_learner(
+            self.recipe, self.policy, self.number, *inputs, share=share or 1.0, solutions=solutions
+        )
         learner = with_lessons(
             tasks, self.recipe, self.policy, self.number, self.initial, self.feedback, self.key
         )
@@ -342,7 +352,7 @@ class Agent(BaseAgent):
             self.metrics |= measure_spending(self.recipe, self.home.identity, self._run, steps - report.steps)
             return {"num-examples": 1.0}
         self.record(report)
-        self.metrics |= compared(self.state, report.attempts)
+        self.metrics |= {} if self._solutions else compared(self.state, report.attempts)
         self._store_episodes(report, round)
         if report.verdicts:
             store_verdicts(self.home.folder, report.verdicts)
@@ -351,11 +361,11 @@ class Agent(BaseAgent):
         self.level_scores = average_scores(
             (names[cell], attempt.reward)
             for attempt in report.attempts
-            if attempt.task.origin != "proposed"
+            if attempt.task.origin not in ("proposed", "received")
             and (cell := (attempt.task.skill, attempt.task.difficulty)) in names
         )
         self.metrics |= take_reward_metrics(self.recipe.tasks.skills)
-        self.shared = report.shared
+        self.shared, self._attempts = report.shared, report.attempts
         options = self.recipe.learner
         return {
             "num-examples": float(steps * options.prompts * options.samples),
@@ -382,7 +392,7 @@ class Agent(BaseAgent):
         Without a shared reward there are none, which saves bytes. Under the `tree` rule they are added only later, with
         the round's sum.
         """
-        if not isinstance(self.recipe.reward, SharedRewardOptions):
+        if not self.recipe.reports_rewards:
             return []
         reports = [RewardReport(skill, mean, count) for skill, (mean, count) in self.earned.items()]
         levels = [RewardReport(name, mean, count) for name, (mean, count) in self.level_scores.items()]
@@ -409,7 +419,7 @@ class Agent(BaseAgent):
     def gather(self) -> None:
         """Copy the arrays of the exchange and the shared reward into the state."""
         self.state.arrays |= self.exchange.arrays()
-        if isinstance(self.recipe.reward, SharedRewardOptions):
+        if self.recipe.reports_rewards:
             self.state.arrays |= {f"reward/{name}": array for name, array in self.reward.state().items()}
 
     def commit(self) -> None:

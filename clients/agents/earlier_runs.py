@@ -9,6 +9,7 @@ from safetensors.numpy import load_file, save
 
 from clients.home.founding import read_founding
 from clients.protocol.report import AgentError
+from symphony_fl.build.cohorts import restore_cohort
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.received import read_plain
 from symphony_fl.edge.control import SELF_PLAY
@@ -32,7 +33,7 @@ def load_earlier_adapter(device: Path, recipe: Recipe, layout: Layout) -> np.nda
     home = device / "homes" / recipe.adapter.earlier_run
     if not (home / "adapter" / CONFIG).is_file():
         return None
-    earlier = read_plain(read_founding(home)["recipe_json"], Recipe)
+    earlier = restore_cohort(read_plain(read_founding(home)["recipe_json"], Recipe), home)
     prefix = f"adapter.start = {recipe.adapter.start!r}: that run"
     if earlier.strategy.name == "isolated":
         raise AgentError(f"{prefix} was isolated, so its adapter stays on the device")

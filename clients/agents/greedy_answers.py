@@ -153,7 +153,7 @@ def answer_tasks(
             "loss": measure_loss(policy, grpo_settings(recipe), targets) if targets else (0.0, 0),
         }
 
-    key = f"{digest(policy.get()).hex()}-{hash_tasks(tasks)}-{max_new_tokens}-{with_loss:d}"
+    key = f"{policy.base.digest.hex()}-{digest(policy.get()).hex()}-{hash_tasks(tasks)}-{max_new_tokens}-{with_loss:d}"
     parts = compute_parts(shared, key, count, answer_part)
     loss, tokens = (sum(part["loss"][index] for part in parts) for index in (0, 1))
     return Answers(

@@ -17,17 +17,19 @@ from clients.agents.base_agent import BaseAgent
 from clients.agents.task_sharing import TaskSharing, sort_mail
 from clients.exchange.edge_encryption import EdgeEncryption
 from clients.exchange.exchange import Exchange
+from symphony_fl.learning.report import Attempt
 from symphony_fl.learning.tasks.task_sharing import Proposal
 
 Messages = Mapping[str, bytes]
 
 
 class RoundWork(NamedTuple):
-    """A round's tasks to share, and each skill's mean reward and attempts."""
+    """A round's tasks to share, each skill's mean reward and number of attempts, and the attempts."""
 
     round: int
     proposals: Sequence[Proposal]
     rewards: Mapping[str, tuple[float, int]]
+    attempts: Sequence[Attempt] = ()
 
 
 @dataclass
@@ -69,7 +71,11 @@ class TaskLayer(Layer):
 
     def seal(self, outbox: Messages, work: RoundWork) -> Messages:
         """Return `outbox` with signed messages of the round's proposals added. An empty outbox stays empty."""
-        messages = self.sharing.seal(work.round, work.proposals) if outbox else {}
+        if not outbox:
+            return {}
+        messages = self.sharing.seal(work.round, work.proposals) | self.sharing.seal_solutions(
+            work.round, work.attempts
+        )
         if messages:
             self.agent.metrics["letter_bytes"] = float(sum(map(len, messages.values())))
         return {**outbox, **messages}

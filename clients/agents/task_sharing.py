@@ -63,6 +63,14 @@ class TaskSharing:
         tasks = fitting([SharedTask(*astuple(proposal)) for proposal in proposals])
         return {LETTER: seal_task_message(self.run, self.key, round, tasks)} if tasks else {}
 
+    def seal_solutions(self, round: int, attempts: Sequence[Attempt]) -> dict[str, bytes]:
+        """Return {label: signed message} with solutions for other cohorts; see `solution_sharing.py`."""
+        return {}
+
+    def retain(self, state: State) -> list[dict[str, Any]]:
+        """Return the queued tasks that outlast a round."""
+        return []
+
     def open(
         self, state: State, letters: Sequence[bytes], senders: Collection[str], newest: int
     ) -> dict[str, float]:
@@ -96,6 +104,9 @@ class TaskSharing:
         allowance = allowance_of(state, message.sender)
         before = allowance.left
         for index, shared in enumerate(message.tasks[: self.most]):
+            if shared.row is not None:
+                counts["solutions/unknown"] += 1
+                continue
             if not allowance.left:
                 counts["tasks_refused/out_of_time"] += 1
                 continue
@@ -104,7 +115,7 @@ class TaskSharing:
                 continue
             queued_prompts = {task["prompt"] for task in state.tasks}
             try:
-                task = accept(Proposal(*astuple(shared)), self.skills, queued_prompts, allowance)
+                task = accept(Proposal(*shared.list_fields()), self.skills, queued_prompts, allowance)
             except TaskRefused as error:
                 counts[f"tasks_refused/{error.reason}"] += 1
                 continue

@@ -52,6 +52,9 @@ class AgentLoop(RoundLoop[Report]):
         terms = Terms(exchange.session.run, assignment.operator, exchange.span, *limits, agent.recipe.agents)
         super().__init__(agent.number, agent.key, folder, terms, options, assignment, clock, wall_clock)
         self.replicator.is_pinned = agent.known_keys.pins is not None
+        if exchange.mixed:
+            cohort = bytes([agent.recipe.cohort]) + agent.base
+            self.replicator.status = self.replicator.status._replace(cohort=cohort)
         self.wait_limit = agent.recipe.limits.round_timeout if options.max_wait else 0.0
         self._evaluated = 0  # the last round whose evaluation was attempted
         self._needs_scores = agent.recipe.requests and not self._has_scores()

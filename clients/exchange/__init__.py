@@ -3,6 +3,7 @@
 exchange.py          sealing an update after a round, and merging received ones
 replicated.py        the exchange of autonomous runs
 tree.py              the exchange with in-network aggregation; replicated_tree.py: the same in autonomous runs
+cohort.py            the peers with the same model and rank
 bounds.py            limits on an update's magnitude, derived from the recipe
 forwarding.py        forwarding of updates, and anti-entropy between neighbours
 authors.py           mapping of signing keys to agents, across key rotations

@@ -11,6 +11,7 @@ import numpy as np
 
 from clients.exchange.authors import authors, replaced
 from clients.exchange.bounds import Bounds
+from clients.exchange.cohort import Cohort
 from clients.exchange.drift import distances, drift
 from clients.exchange.forwarding import Came, Contradictions, Forwarding
 from clients.exchange.hostile import hostile_agent
@@ -42,6 +43,7 @@ from symphony_fl.refusals import Refusal, Replayed, TooStale
 
 PREFIX = "rule/"  # prefix of the rule's arrays in the persisted state
 DENSITY = "density"  # name of an adaptive density's array
+MAX_FOREIGN_BYTES = 64 << 20  # of another model's update
 
 
 @dataclass(frozen=True)
@@ -100,6 +102,7 @@ class Exchange:
         self.last_round = last_round(recipe)
         self.in_step = not recipe.asynchronous
         self.mixed = len(same_rank(recipe, number)) < recipe.agents
+        self.cohort = Cohort(recipe, number, arrays) if self.mixed else None
         self.max_staleness = recipe.async_gossip.max_staleness
         self.staleness_power = recipe.async_gossip.staleness_power
         self.layout = layout
@@ -116,6 +119,7 @@ class Exchange:
             kind=self.rule.kind,
             selection=self.selection,
             codec=recipe_codec(recipe),
+            foreign_bytes=MAX_FOREIGN_BYTES if recipe.cohorts.models else 0,
         )
         self.stamp = 0  # of the next update, in an autonomous run; see `mesh/pace.py`
         self.forwarding = None
@@ -150,7 +154,7 @@ class Exchange:
         rule_state = {
             PREFIX + name: array[:0] if _is_bit_identical(array, self.initial) else array
             for name, array in self.rule.state.items()
-        }
+        } | (self.cohort.arrays() if self.cohort else {})
         return (
             rule_state | {DENSITY: self.density.value} if isinstance(self.density, Adaptive) else rule_state
         )
@@ -246,6 +250,8 @@ class Exchange:
                 counts[name] += 1
                 continue
             expected.accepted(update)
+            if self.cohort:
+                self.cohort.observe(author, is_foreign=update.is_foreign)
             state.last_seen[update.sender] = max(update.round, state.last_seen.get(update.sender, 0))
             received.append(self._weigh_update(author, update, ages[-1]))
             updates.append((author, update))
@@ -341,6 +347,10 @@ class Exchange:
         neighbours = {n for round in rounds for n in self.topology.neighbours(self.number, round)}
         neighbours.difference_update(self.list_removed())
         return [did for agent_id, did in state.roster.items() if int(agent_id) in neighbours]
+
+    def list_members(self, round: int) -> Sequence[int]:
+        """Return the agents over which a round is averaged, of all cohorts."""
+        return range(self.recipe.agents)
 
     def list_removed(self) -> Collection[int]:
         """Return the numbers of the revoked agents."""

@@ -19,7 +19,7 @@ from clients.exchange.authors import authors, replaced
 from clients.exchange.exchange import Exchange, Outcome
 from clients.home.state_file import State
 from symphony_fl.exchange.fixed_point import UNIT
-from symphony_fl.exchange.messages.envelope import open_envelope, read_again, said_by
+from symphony_fl.exchange.messages.envelope import is_foreign, open_envelope, read_again, read_header, said_by
 from symphony_fl.exchange.messages.header import RewardReport
 from symphony_fl.exchange.messages.session import Expectation
 from symphony_fl.exchange.replication.checkpoint import TOTAL, Checkpoint
@@ -72,6 +72,9 @@ class ReplicatedExchange(Exchange):
         self.schedule = schedule
         self._rebuild(state)
 
+    def list_members(self, round: int) -> Sequence[int]:
+        return [agent for agent in range(self.recipe.capacity) if self.schedule.counts(agent, round)]
+
     def list_removed(self) -> Collection[int]:
         return self.schedule.removed
 
@@ -96,7 +99,11 @@ class ReplicatedExchange(Exchange):
         """
         agent_ids = authors(state)
         expected = Expectation(
-            self.session, Signers(agent_ids), max_round=self.newest_round(state), replaced=replaced(state)
+            self.session,
+            Signers(agent_ids),
+            max_round=self.newest_round(state),
+            mixed=self.mixed,
+            replaced=replaced(state),
         )
         counts: Counter[str] = Counter()
         received, rewards = [], []
@@ -116,7 +123,12 @@ class ReplicatedExchange(Exchange):
             except Refusal as error:
                 counts[f"refused/{error.name}"] += 1
                 continue
-            received.append(Received(blob.author, 0.0, blob.round, update.indices, update.values))
+            if self.cohort:
+                self.cohort.observe(blob.author, is_foreign=update.is_foreign)
+            if update.is_foreign:
+                counts["unlike"] += 1
+            else:
+                received.append(Received(blob.author, 0.0, blob.round, update.indices, update.values))
             rewards.append((blob.author, blob.round, update.rewards))
         state.adapter = self.rule.merge(state.adapter, received, state.round)
         if counts[f"refused/{Equivocation.name}"]:
@@ -177,12 +189,18 @@ class ReplicatedExchange(Exchange):
         return rule, len(counted)
 
     def _select_counted(self, stored: Mapping[BlobId, bytes]) -> Iterable[BlobId]:
-        """Select the stored updates that are their author's only one in their round, ordered by round."""
-        return select_unambiguous(stored)
+        """Select the cohort's stored updates that are their author's only one in their round, ordered by round."""
+        blobs = select_unambiguous(stored)
+        return [
+            blob for blob in blobs if not (self.mixed and is_foreign(read_header(stored[blob]), self.session))
+        ]
 
     def _weigh_rounds(self, rule: Epidemic) -> None:
         """Make the rule average each round's updates over that round's number of members."""
-        rule.weigh_rounds(self.schedule.count_members)
+        if cohort := self.cohort:
+            rule.weigh_rounds(lambda round: cohort.count_planned(self.list_members(round)))
+        else:
+            rule.weigh_rounds(self.schedule.count_members)
 
     def _check_tenure(self, author: int, round: int) -> None:
         """Raise Revoked unless `author` is a member of the run in `round`."""

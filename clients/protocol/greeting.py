@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 
 from flwr.app import RecordDict
@@ -26,12 +27,15 @@ class Greeting:
     nonce: bytes
 
 
-def read_greeting(content: RecordDict, allowed: Allowed | None) -> Greeting:
+def read_greeting(
+    content: RecordDict, allowed: Allowed | None, choose: Callable[[str, Recipe], Recipe] | None = None
+) -> Greeting:
     """Parse and validate the server's handshake.
 
     Parameters
     ----------
     allowed : the local resources that the recipe may use; None if the local user wrote the recipe
+    choose : returns the recipe of the agent's cohort, given the run's name and recipe
 
     Raises
     ------
@@ -45,10 +49,12 @@ def read_greeting(content: RecordDict, allowed: Allowed | None) -> Greeting:
         raise RecipeError(
             f"digest = {digest!r:.80}: must be {recipe.digest!r}, the digest of the received recipe"
         )
+    run = config_value(content, "run", str)
+    if choose is not None:
+        recipe = choose(run, recipe)
     if allowed is not None:
         allowed.check(recipe)
     check_recipe(recipe)
-    run = config_value(content, "run", str)
     nonce = config_value(content, NONCE, bytes)
     if len(nonce) != NONCE_BYTES:
         raise MessageError(f"{CONFIG}.{NONCE}: {len(nonce)} bytes, must be {NONCE_BYTES}")

@@ -56,7 +56,8 @@ def join_run(service: Service, invitation: Invitation, confirmed: str = "") -> N
     agent = _open_agent(service, manifest.name, manifest.settings)
     if hash_run(manifest.name, agent.recipe.identity) != invitation.run:
         raise InvitationRejectedError("the run's manifest does not match the invitation")
-    if manifest.base and manifest.base != agent.base_digest:
+    has_other_base = manifest.base not in ("", agent.base_digest)
+    if has_other_base and not agent.recipe.cohorts.models:
         service.release_model()
         if not agent.state.round:
             agent.home.discard()
@@ -64,7 +65,7 @@ def join_run(service: Service, invitation: Invitation, confirmed: str = "") -> N
             f"this device's copy of {agent.recipe.model.name} has other base weights than the run's "
             f"({agent.base_digest[:8]}, not {manifest.base[:8]}); get the founder's version, then join again"
         )
-    if digest(agent.initial) != manifest.start:
+    if not has_other_base and digest(agent.initial) != manifest.start:
         data = joiner.fetch_start(
             4 * agent.initial.size, lambda data: digest(_decode(data)) == manifest.start
         )
@@ -112,7 +113,9 @@ def found_run(service: Service, body: bytes) -> bytes:
     assert service.peer_to_peer is not None
     addresses = json.loads(service.peer_to_peer.addresses())
     identity = {"did": agent.did, "base": agent.base_digest, "start": digest(agent.initial).hex()}
-    return json.dumps(identity | {"number": agent.number, "addresses": addresses}).encode()
+    return json.dumps(
+        identity | {"number": agent.number, "cohort": agent.recipe.cohort, "addresses": addresses}
+    ).encode()
 
 
 def _evaluate_start(agent: Agent) -> None:
@@ -128,7 +131,7 @@ def _open_agent(service: Service, run: str, recipe_json: str) -> Agent:
     Raises RecipeError unless the run is autonomous and has capacity for this device's id.
     """
     service.select_data(check_run_name(run))
-    recipe = recipe_from_json(recipe_json, files=False)
+    recipe = service.choose_model(run, recipe_from_json(recipe_json, files=False))
     if service.allowed is not None:
         service.allowed.check(recipe)
     if not check_recipe(recipe).autonomous or service.number >= recipe.capacity:

@@ -51,6 +51,8 @@ def introduction_of(agent: Resident, greeting: Greeting) -> ConfigRecord:
             PROOF: prove(agent.home.key(), greeting.run, greeting.nonce, agent.number),
         }
     )
+    if agent.recipe.cohort:
+        introduction["cohort"] = agent.recipe.cohort
     rotations = agent.home.rotations()
     if rotations:
         introduction[ROTATIONS] = rotations

@@ -18,6 +18,7 @@ from clients.agents.earlier_runs import store_gain
 from clients.home.founding import found
 from clients.home.home import Home
 from clients.home.state_file import State
+from symphony_fl.build.cohorts import restore_cohort
 from symphony_fl.build.learners import recipe_policy
 from symphony_fl.config.allowed import Allowed
 from symphony_fl.config.options import Recipe
@@ -27,6 +28,7 @@ from symphony_fl.edge.control import SELF_PLAY
 from symphony_fl.exchange.flat import digest
 from symphony_fl.learning.rl.rewards import take_reward_metrics
 from symphony_fl.learning.saved_adapter import CONFIG, load_adapter
+from symphony_fl.storage.cohort import write_cohort
 from symphony_fl.storage.folders import made, write_json
 
 MAX_RESULTS = 3  # state directories, one per starting adapter
@@ -64,7 +66,7 @@ class SelfPlay:
     def __init__(self, source: Home, number: int, allowed: Allowed) -> None:
         self._source, self._number = source, number
         self._founding = source.founding()
-        recipe = recipe_from_json(self._founding["recipe_json"])
+        recipe = restore_cohort(recipe_from_json(self._founding["recipe_json"]), source.folder)
         allowed.check(recipe)
         self.recipe = isolate_recipe(recipe)
         state = source.load()
@@ -134,6 +136,8 @@ class SelfPlay:
                 if name == START or name.startswith("optimizer/")
             }
             found(home.folder, run, self._founding["recipe_json"], has_state=False)
+            if self.recipe.cohorts.models:
+                write_cohort(home.folder, self.recipe.cohort)
             home.commit(State(adapter=adapter, round=state.round, arrays=arrays))
         others = [path for path in results.iterdir() if path.is_dir() and path != home.folder]
         for path in sorted(others, key=lambda path: -path.stat().st_mtime)[MAX_RESULTS - 1 :]:

@@ -55,15 +55,19 @@ from clients.service.residents import Resident, introduction_of, mail_of, newest
 from clients.transport.mailbox_only import MailboxOnly
 from clients.transport.peer_to_peer import PeerToPeer
 from symphony_fl.build.asynchrony import last_round, rounds_ahead
-from symphony_fl.build.checks import run_preflight
+from symphony_fl.build.checks import check_recipe, run_preflight
+from symphony_fl.build.cohorts import choose_cohort, restore_cohort
 from symphony_fl.build.placement import select_accelerators
+from symphony_fl.build.preflight import measure_longest_sequence
 from symphony_fl.build.resources import (
     check_budget,
+    check_local_memory,
     describe_devices,
     forget_resources,
     get_local_device,
     release_models,
     resolve_resources,
+    switch_cohort,
 )
 from symphony_fl.config.allowed import Allowed
 from symphony_fl.config.options import Recipe
@@ -73,6 +77,7 @@ from symphony_fl.learning.rl.rewards import take_reward_metrics
 from symphony_fl.learning.step_hook import Preempted
 from symphony_fl.mesh.endpoint import Endpoint
 from symphony_fl.society.actions import Work
+from symphony_fl.storage.cohort import read_cohort, write_cohort
 
 
 class Service:
@@ -214,7 +219,24 @@ class Service:
         """Note the recipe's model as in use. If another model or LoRA setup is loaded, close the agent and free it."""
         if self._model != (recipe.model, recipe.adapter):
             self.release_model()
+        switch_cohort(recipe)
         self._model = (recipe.model, recipe.adapter) if self.lasting else None
+
+    def choose_model(self, run: str, recipe: Recipe) -> Recipe:
+        """Return the recipe of the agent's cohort: the stored one, or else the next that is allowed and fits."""
+        if not recipe.cohorts.models:
+            return recipe
+        if (stored := read_cohort(self.home_of(run).folder)) is not None:
+            return recipe.select_cohort(stored)
+        if (allowed := self.allowed) is None:
+            return recipe.select_cohort(self.number)
+
+        def check(candidate: Recipe) -> None:
+            allowed.check(candidate)
+            check_local_memory(candidate, measure_longest_sequence(check_recipe(candidate)))
+
+        self.home_of(run).check(recipe)
+        return choose_cohort(recipe, self.number, check)
 
     def select_data(self, run: str) -> None:
         """Point this process's data bindings at the run's last validated copies. Does nothing except on a device."""
@@ -258,6 +280,8 @@ class Service:
             if self.agent is None or self.run != greeting.run:
                 with home.locked():
                     home.found(greeting.run, recipe.to_json())
+                    if recipe.cohorts.models:
+                        write_cohort(home.folder, recipe.cohort)
                 if self.allowed is not None:  # in a simulation, the launcher has checked the data
                     self._check_data(recipe, self.allowed, resuming=not created)
                 else:  # but not the memory of an accelerator
@@ -282,7 +306,7 @@ class Service:
         """Validate the server's handshake against the data of the run that it names, and answer it."""
         self.select_data(str(content.config_records.get(CONFIG, ConfigRecord()).get("run")))
         try:
-            return self._answer_handshake(read_greeting(content, self.allowed), content)
+            return self._answer_handshake(read_greeting(content, self.allowed, self.choose_model), content)
         finally:
             if self.agent is not None:  # another run's handshake may have failed
                 self.select_data(self.run)
@@ -486,6 +510,7 @@ class Service:
         try:
             founding = home.founding()
             recipe = recipe_from_json(founding["recipe_json"], files=self.allowed is None)
+            recipe = restore_cohort(recipe, home.folder)
             if self.allowed is not None:  # the owner may allow less than at the handshake
                 self.allowed.check(recipe)
             self.use_model(recipe)

@@ -26,6 +26,7 @@ from strategies.results import publish
 from strategies.roster import NO_NODE, Roster
 from symphony_fl import __version__
 from symphony_fl.build.asynchrony import last_round
+from symphony_fl.build.cohorts import restore_cohort
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import load_recipe, recipe_from_json
 from symphony_fl.edge.member import RunMember, read_member
@@ -72,8 +73,22 @@ def follow(folder: Path) -> None:
         else:
             start_run(recipe_from_json(member.recipe), folder, member.device.folder, is_member=True)
     first = (member.home / FIRST_REPORT).read_text()
-    identity, roster = json.loads(first), Roster(1, ConfigRecord())
-    roster.restore([Member(0, NO_NODE, identity["did"], 0, identity["base"], {}, version=__version__)])
+    identity, roster = json.loads(first), Roster(1, ConfigRecord(), models=len(recipe.list_cohorts()))
+    recipe = restore_cohort(recipe, member.home)
+    roster.restore(
+        [
+            Member(
+                0,
+                NO_NODE,
+                identity["did"],
+                0,
+                identity["base"],
+                {},
+                version=__version__,
+                cohort=recipe.cohort,
+            )
+        ]
+    )
     with lock_run(folder):
         write_json(folder / AGENTS, roster.summary())
         history, tracker = (

@@ -43,7 +43,8 @@ class Members:
         operator = did_from_public_key(public_key_of(self._key))
         self.log = MemberLog(hash_run(name, recipe.identity), operator, recipe.agents, state.records)
         self._joiners: dict[int, str] = {}
-        roster.begin_with(dict.fromkeys(range(recipe.capacity), self._start))
+        if not recipe.cohorts.models:
+            roster.begin_with(dict.fromkeys(range(recipe.capacity), self._start))
 
     @property
     def _start(self) -> str:

@@ -37,6 +37,7 @@ class Member:
     version: str = ""
     addresses: tuple[str, ...] = ()  # addresses for direct delivery, if any
     start: str = ""  # digest of its initial adapter, theta_0
+    cohort: int = 0  # index of its model
 
 
 def same_agent(known: Member, member: Member) -> bool:
@@ -78,4 +79,5 @@ def read_introduction(node: int, content: RecordDict, last_round: int) -> Member
     base = config_value(content, "base", str)[:64]
     version, start = (str(content.config_records[CONFIG].get(name, ""))[:64] for name in ("version", "start"))
     addresses = unpack_addresses(content)
-    return Member(agent, node, did, round, base, outbox, rotations, version[:32], addresses, start)
+    cohort = config_value(content, "cohort", int) if "cohort" in content.config_records[CONFIG] else 0
+    return Member(agent, node, did, round, base, outbox, rotations, version[:32], addresses, start, cohort)

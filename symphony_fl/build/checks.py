@@ -11,6 +11,7 @@ from symphony_fl.build.aggregation import check_tree
 from symphony_fl.build.asynchrony import check_asynchronous
 from symphony_fl.build.autonomy import check_autonomous
 from symphony_fl.build.centralized import check_centralized, is_centralized
+from symphony_fl.build.cohorts import check_cohorts
 from symphony_fl.build.components import (
     install_sources,
     recipe_density,
@@ -100,6 +101,7 @@ def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
         raise RecipeError(
             "exchange.encryption: must be 'none' for strategy 'fedavg', whose server averages adapters"
         )
+    check_cohorts(recipe)
     check_centralized(recipe)
     if getattr(recipe.exchange.rule, "match_rate", False) and getattr(recipe.exchange.rule, "eta", 0):
         raise RecipeError(
@@ -346,6 +348,7 @@ def _check_guests(recipe: Recipe) -> None:
         ("exchange.robust", exchange.robust.name, "none"),
         ("exchange.encryption", exchange.encryption, "none"),
         ("adapter.ranks", recipe.adapter.ranks, []),
+        ("cohorts.models", [one.name for one in recipe.cohorts.models], []),
         ("agents_per_node", recipe.agents_per_node, 1),
     ):
         if value != allowed:

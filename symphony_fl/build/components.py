@@ -211,8 +211,13 @@ def agent_rank(recipe: Recipe, agent: int) -> int:
 
 def same_rank(recipe: Recipe, agent: int) -> list[int]:
     """Return the agents whose adapters can be averaged with this one's, including itself."""
-    rank = agent_rank(recipe, agent)
-    return [other for other in range(recipe.agents) if agent_rank(recipe, other) == rank]
+    return list_cohort(recipe, agent, recipe.agents)
+
+
+def list_cohort(recipe: Recipe, agent: int, places: int) -> list[int]:
+    """Return the indices below `places` to which the recipe assigns its selected model and this agent's rank."""
+    turns = range(recipe.cohort, places, 1 + len(recipe.cohorts.models))
+    return [other for other in turns if agent_rank(recipe, other) == agent_rank(recipe, agent)]
 
 
 def held_out_tasks(recipe: Recipe) -> list[Task]:

@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from symphony_fl.learning.rl.grpo import Baseline
     from symphony_fl.learning.rl.grpo_settings import GRPOSettings
     from symphony_fl.learning.rl.probes import Probes
+    from symphony_fl.learning.rl.solutions import Solution
     from symphony_fl.learning.rl.supervised import Supervision
     from symphony_fl.learning.selfplay.bootstrap import Bootstrap
     from symphony_fl.learning.selfplay.selfplay import SelfPlaySettings
@@ -189,6 +190,7 @@ def recipe_learner(
     start: np.ndarray | None = None,
     *,
     share: float = 1.0,
+    solutions: Mapping[Task, Solution] | None = None,
 ) -> Learner:
     """Build the agent's local learner for one round, and install its skills and rows in this process.
 
@@ -201,6 +203,7 @@ def recipe_learner(
     received : self-play tasks from the neighbours
     start : the initial adapter, the reference of `selfplay.kl` and of `learner.kl_reference=start`
     share : a factor in (0, 1] on the number of self-play tasks per step, for `tasks.rows`
+    solutions : other cohorts' verified solutions, the most useful first
     """
     install_sources(recipe, agent)  # an agent's messages may each come to a fresh process
     seed, settings = agent_seed(recipe, agent), grpo_settings(recipe)
@@ -236,6 +239,7 @@ def recipe_learner(
         build_proposer(recipe, agent, memory, seed + 2, shared, start, places),
         places,
         start if recipe.learner.kl_reference == "start" else None,
+        **({"solutions": solutions} if solutions else {}),  # a source's own learner need not take them
     )
 
 

@@ -48,6 +48,7 @@ MIN_THREADED_WIDTH = 256
 
 _local = Resources()
 _private = False
+_cohort = 0
 _resolved: dict[tuple[object, ...], Resources] = {}
 
 
@@ -105,6 +106,14 @@ def release_models() -> None:
     adapters.release_models()
     release_classifiers()
     forget_resources()
+
+
+def switch_cohort(recipe: Recipe) -> None:
+    """Free the models if this process last served another cohort, since its memory is planned for one model."""
+    global _cohort
+    if recipe.cohort != _cohort:
+        _cohort = recipe.cohort
+        release_models()
 
 
 def forget_resources() -> None:

@@ -30,9 +30,10 @@ def recipe_emphasis(recipe: Recipe, agent: int, shared: Mapping[str, float]) -> 
 def name_reward_cells(recipe: Recipe) -> dict[Cell, str]:
     """Map each (skill, level) of `tasks.rows` that has its own shared reward to its name in reward reports.
 
-    The name is "<index in tasks.rows>.<level>". The result is empty unless `reward.use` is `curriculum`.
+    The name is "<index in tasks.rows>.<level>". The result is empty unless `reward.use` is `curriculum`, or
+    cohorts share solutions.
     """
-    if not isinstance(recipe.reward, SharedRewardOptions) or recipe.reward.use != "curriculum":
+    if getattr(recipe.reward, "use", "") != "curriculum" and not recipe.cohorts.share:
         return {}
     return {
         (options.name, level): f"{index}.{level}"
@@ -48,7 +49,7 @@ def compute_needs(recipe: Recipe, shared: Mapping[str, float]) -> dict[Cell, flo
     `shared` holds the network's mean rewards. The result is empty unless `reward.use` is `curriculum`.
     """
     names = name_reward_cells(recipe)
-    if not names:
+    if not names or getattr(recipe.reward, "use", "") != "curriculum":
         return {}
     assert isinstance(recipe.reward, SharedRewardOptions)
     levels = list(names.values())

@@ -64,7 +64,7 @@ def chat(
     from symphony_fl.serving.predictor import Predictor
     from symphony_fl.serving.replies import render_input
 
-    recipe = loaded_run.recipe
+    recipe = loaded_run.select_recipe(chosen)
     predictor = Predictor.from_run(loaded_run, chosen, skill)
     selected = predictor.skill
     policy = loaded_run.policy(chosen)
@@ -191,7 +191,7 @@ def eval_(
     }
     rows = evaluate_adapter(
         loaded_run.policy(chosen),
-        loaded_run.recipe,
+        loaded_run.select_recipe(chosen),
         source,
         {key: value for key, value in options.items() if value},
         skill_name=skill,
@@ -353,6 +353,7 @@ def export(
     if source is None or is_completed(source):
         loaded_run = load_agent(run, agent, device)[0] if source is None else FinishedRun(source)
         chosen = loaded_run.agents[agent]
+        _announce_model(loaded_run, agent)
         exporter.export(loaded_run, chosen, folder, last=last, form=form)
         if not last and (best := read_best_adapter(chosen.home)) is not None:
             print_note(
@@ -368,6 +369,13 @@ def export(
         with exporter.hide_base_path(folder):
             print(push(folder, hub, public=public))
     return 0
+
+
+def _announce_model(run: FinishedRun, agent: int) -> None:
+    """Print an agent's base model if others of the run may differ."""
+    if run.recipe.cohorts.models and len(run.agents) > 1:
+        model = run.select_recipe(run.agents[agent]).model.name
+        print_note(f"agent {agent} has {model}; --agent selects another cohort")
 
 
 def _check_agent(folder: Path, number: int) -> None:
@@ -396,4 +404,5 @@ def load_agent(run: Path | None, agent_id: int, device: Path | None) -> tuple[Fi
     from symphony_fl.serving.finished_run import FinishedRun  # loads torch
 
     loaded_run = FinishedRun(folder)
+    _announce_model(loaded_run, agent_id)
     return loaded_run, loaded_run.agents[agent_id]

@@ -202,6 +202,10 @@ def up(
         ),
     ] = None,
     privacy_unit: PrivacyUnit = None,
+    public: Annotated[
+        list[str] | None,
+        typer.Option(metavar="[NAME=]PATH", help="Like --data, for rows whose solutions peers may exchange."),
+    ] = None,
 ) -> int:
     """Join a run of `train --peers`, or connect this device to a network until stopped."""
     from symphony_fl.config.bindings import Bindings
@@ -216,9 +220,11 @@ def up(
         budget = parse_memory(memory_limit)
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint="--memory-limit") from None
-    inputs = [values or [] for values in (data, test, reward, unlabelled, questions, writer, env, tools)]
+    inputs = [
+        values or [] for values in (data, test, reward, unlabelled, questions, writer, env, tools, public)
+    ]
     is_peer = join and (
-        yes or join.strip().startswith(PEERS_PREFIX) or any(map(lacks_name, data or env or ()))
+        yes or join.strip().startswith(PEERS_PREFIX) or any(map(lacks_name, data or public or env or ()))
     )
     if yes and not join:
         raise typer.BadParameter("needs --join", param_hint="--yes")

@@ -72,7 +72,7 @@ def _build_initial_adapter(finished: FinishedRun, policy: Policy, agent: RunAgen
     """Return the run's initial adapter, float32 [P]. Kinds other than `lora` start equal to the base model."""
     now = policy.get()
     if finished.recipe.adapter.kind == "lora" or finished.recipe.adapter.start:
-        start, _ = recipe_start(finished.recipe, policy, agent.number)
+        start, _ = recipe_start(finished.select_recipe(agent), policy, agent.number)
     else:
         start = policy.initial(finished.recipe.seed)
     policy.set(now)

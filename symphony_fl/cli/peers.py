@@ -12,12 +12,13 @@ from pathlib import Path
 
 import typer
 
-from symphony_fl.build.resources import set_local_resources
+from symphony_fl.build.cohorts import choose_cohort
+from symphony_fl.build.resources import check_budget, resolve_resources, set_local_resources
 from symphony_fl.cli.arguments import write_result
 from symphony_fl.config.allowed import Allowed
 from symphony_fl.config.bindings import Bindings
 from symphony_fl.config.options import Recipe
-from symphony_fl.config.recipe import load_recipe, recipe_from_json
+from symphony_fl.config.recipe import RecipeError, load_recipe, recipe_from_json
 from symphony_fl.config.rows import MAX_LABELS
 from symphony_fl.data.names import list_names
 from symphony_fl.edge.device import (
@@ -73,7 +74,7 @@ def found_run(request: TrainRequest, device: Device, folder: Path | None, *, dry
         )
         invitations = lobby.serve(endpoint, did)
         inputs = (
-            " --data FILE" * (not rows.generated_tasks)
+            f" --{'public' if rows.public else 'data'} FILE" * (not rows.generated_tasks)
             + " --test PUBLIC_FILE" * bool(recipe.privacy.epsilon)
             + "".join(
                 f" {flag} {shlex.quote(entry)}"
@@ -85,7 +86,8 @@ def found_run(request: TrainRequest, device: Device, folder: Path | None, *, dry
                 for entry in filter(None, entries)
             )
         )
-        _say("\nSend each other member one of these secret commands. FILE is their own data.")
+        file = "their copy of the public data" if rows.public else "their own data"
+        _say(f"\nSend each other member one of these secret commands. FILE is {file}.")
         for invitation in invitations:
             _say(f"\nsymphony up --join {PEERS_PREFIX}{invitation}{inputs}")
         _say(f"\nwaiting for them on UDP {', '.join(endpoint.addresses())}; Ctrl-C cancels the invitations")
@@ -127,6 +129,8 @@ def join_run(text: str, device: Device, needs: Needs, bind: Callable[[str], Bind
         joiner = Joiner(endpoint, invitation, did)
         manifest = joiner.fetch_manifest()
         draft = _read_task(manifest)
+        if draft.cohorts.models:
+            draft = choose_cohort(draft, device.number, partial(_check_model, device))
         _show_task(draft)
         device = _allow_task(replace(device, bindings=bind(draft.tasks.rows[0].name)), draft)
         _confirm("Download this model if needed, and train it on your data?", yes=yes)
@@ -135,9 +139,9 @@ def join_run(text: str, device: Device, needs: Needs, bind: Callable[[str], Bind
         )
         download_models(draft, _say)
         manifest = await_start(joiner, labels, draft.agents, _say)
-    recipe = _read_task(manifest)
+    recipe = _read_task(manifest).select_cohort(draft.cohort)
     _allow_task(device, recipe)
-    if shared_task.differs_beyond_labels(draft, recipe):
+    if shared_task.differs_beyond_labels(draft.select_cohort(0), recipe.select_cohort(0)):
         _show_task(recipe)
         _confirm("The task's settings have changed. Continue?", yes=yes)
     elif recipe.tasks.rows[0].labels != draft.tasks.rows[0].labels:
@@ -195,6 +199,13 @@ def _read_task(manifest: Manifest) -> Recipe:
 def _show_task(recipe: Recipe) -> None:
     for topic, text in shared_task.describe_task(recipe).items():
         _say(f"{topic:<10} {text}")
+
+
+def _check_model(device: Device, recipe: Recipe) -> None:
+    """Raise RecipeError unless the owner's `--model`, if any, names a cohort's model, and that fits in memory."""
+    if device.models and not {shared_task.name_model(recipe), recipe.model.name} & set(device.models):
+        raise RecipeError(f"--model {device.models[0]}: the run trains {recipe.base_models}")
+    check_budget(recipe, recipe.learner.max_new_tokens + 1, resolve_resources(recipe))
 
 
 def _allow_task(device: Device, recipe: Recipe) -> Device:

@@ -94,7 +94,7 @@ def _find_errors(run: FinishedRun, agent: int) -> Errors | None:
         return None
     rows = evaluate_adapter(
         run.policy(run.agents[agent]),
-        run.recipe,
+        run.select_recipe(run.agents[agent]),
         skill_name=skill,
         limit=CONFUSION_ROWS,
         report=print_note,

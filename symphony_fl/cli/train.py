@@ -156,6 +156,14 @@ def train(
         bool,
         typer.Option("--audit", help="Plant made-up rows, and report whether a peer's adapter reveals them."),
     ] = False,
+    models: Annotated[
+        str,
+        typer.Option(metavar="A,B", help="Several base models instead of --model; agents take them in turn."),
+    ] = "",
+    public: Annotated[
+        bool,
+        typer.Option("--public", help="DATA is public, so different models may exchange solutions of it."),
+    ] = False,
 ) -> int:
     """Train a model on your data with gossiping agents."""
     words = words or []
@@ -171,6 +179,7 @@ def train(
     from symphony_fl.build.preflight import preflight
     from symphony_fl.launch.flower import new_run_folder
     from symphony_fl.launch.resources import plan_resources, report_resources
+    from symphony_fl.training.cohorts import split_models
     from symphony_fl.training.plan import TrainRequest, check_new_folder, plan_training, save_recipe
     from symphony_fl.training.privacy import add_privacy_overrides
 
@@ -202,6 +211,7 @@ def train(
         "split": split,
         "config": config,
         "documents": documents,
+        "public": public,
         "unlabelled": unlabelled,
         "questions": questions,
         "writer": writer,
@@ -214,8 +224,9 @@ def train(
         word.partition("=")[2] for word in overrides if word.startswith(("strategy=", "strategy.name="))
     ]
     on_devices = network is not None or (dry_run and strategies[-1:] == ["autonomous"])
+    model, others = split_models(model, models)
     request = TrainRequest(
-        data, model, peers or agents, partition, rows, overrides, on_devices, epochs, minutes, start
+        data, model, peers or agents, partition, rows, overrides, on_devices, epochs, minutes, start, others
     )
     if peers:
         from symphony_fl.cli.peers import follow_run, found_run
@@ -232,6 +243,7 @@ def train(
     if dry_run:
         if not on_devices:
             report_resources(recipe, plan_resources(recipe, in_process=in_process), report)
-        preflight(recipe, report, local=not on_devices)
+        for cohort in recipe.list_cohorts():
+            preflight(cohort, report, local=not on_devices)
     report(f"recipe saved to {save_recipe(recipe, folder)}")
     return 0 if dry_run else _run_one(recipe, folder, network, in_process, json_file)

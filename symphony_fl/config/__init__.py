@@ -8,7 +8,7 @@ layers.py            merging a file into the one it extends; type conversion
 rows.py              options of a user's dataset; paths.py: its relative paths; bindings.py: a device's own files
 trl.py               the GRPOConfig settings that a recipe can pass to TRL
 limits.py            timeouts, threads and memory; resources.py: their values on one machine
-tracking.py          options of experiment tracking; privacy.py: of differential privacy
+tracking.py          options of experiment tracking; privacy.py: of differential privacy; cohorts.py: of several models
 adapter_start.py     rank, alpha and targets from a saved adapter
 versions.py          versions of the stored recipe, and options that older recipes lack
 legacy.py            translation of release 0.1's recipes; legacy_layers.py: their detection

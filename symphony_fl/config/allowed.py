@@ -130,6 +130,11 @@ class Allowed:
             raise RecipeError(
                 "tasks.rows.reveal: a recipe cannot reveal a device's secret columns; remove it"
             )
+        if rows.public and rows.name not in self.bindings.data:
+            raise RecipeError(
+                f"tasks.rows.public: only a device's owner can declare that (symphony up --public {rows.name}=PATH, "
+                "or --data for private rows)"
+            )
         training = [path for path in (rows.source, *rows.files) if path]
         if not (training or rows.generated_tasks) and rows.name not in self.bindings.data:
             raise RecipeError(

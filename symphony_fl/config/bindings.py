@@ -21,6 +21,7 @@ class Bindings:
     writer: Mapping[str, str] = field(default_factory=dict)
     env: Mapping[str, str] = field(default_factory=dict)
     tools: Mapping[str, Sequence[str]] = field(default_factory=dict)
+    public: Mapping[str, str] = field(default_factory=dict)  # the part of `data` that may be shared
 
     @property
     def names(self) -> set[str]:
@@ -37,6 +38,7 @@ class Bindings:
             update = RowsOptions(source=self.data[rows.name]).model_dump(
                 include={"source", "files", "partition", "partition_by", "concentration", "generated_tasks"}
             )
+            update["public"] = rows.public and rows.name in self.public
         for key in ("test", "unlabelled", "questions", "writer"):
             if rows.name in (bound := getattr(self, key)):
                 update[key] = bound[rows.name]

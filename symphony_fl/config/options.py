@@ -6,9 +6,10 @@ import hashlib
 import json
 from typing import Annotated, Any, Literal
 
-from pydantic import Field
+from pydantic import Field, PrivateAttr
 from pydantic.json_schema import SkipJsonSchema
 
+from symphony_fl.config.cohorts import LEARNER_KEYS, MODEL_KEYS, CohortOptions
 from symphony_fl.config.exchange import ExchangeOptions, SparseOptions, TreeOptions
 from symphony_fl.config.feedback import NoFeedbackOptions
 from symphony_fl.config.learning import (
@@ -60,6 +61,7 @@ class Recipe(Options):
     rounds: int = option(30, "number of rounds; async_gossip: mean over the agents", low=1)
     seed: int = option(0, "seed of the run", low=0, high=2**31 - 1)
     model: ModelOptions = option(ModelOptions(), "the base model")
+    cohorts: CohortOptions = option(CohortOptions(), "further base models")
     adapter: AdapterOptions = option(AdapterOptions(), "the trainable adapter")
     learner: Annotated[LearnerOptions, Chosen("learners")] = option(GRPOOptions(), "local training algorithm")
     tasks: TaskOptions = option(TaskOptions(), "training and evaluation tasks")
@@ -106,6 +108,45 @@ class Recipe(Options):
         pattern="^([0-9a-f]{16})?$",
         description="identity of a run that an older release began",
     )
+
+    # Set by `select_cohort`: its index, and the first cohort's settings.
+    _selected: tuple[int, ModelOptions, LearnerOptions] | None = PrivateAttr(None)
+
+    @property
+    def cohort(self) -> int:
+        """The index of the cohort whose settings `model` and `learner` hold."""
+        return self._selected[0] if self._selected else 0
+
+    def select_cohort(self, index: int) -> Recipe:
+        """Return the recipe with one cohort's `model` and `learner`. Its JSON and digests remain those of the run.
+
+        Indices wrap around, so an agent's index selects the model of its turn.
+        """
+        if (index := index % (1 + len(self.cohorts.models))) == self.cohort:
+            return self
+        _, model, learner = self._selected or (0, self.model, self.learner)
+        selected = (index, model, learner) if index else None
+        if index:
+            own = self.cohorts.models[index - 1]
+            model = model.model_copy(update=own.model_dump(include=MODEL_KEYS))
+            learner = learner.model_copy(update=own.model_dump(include=LEARNER_KEYS, exclude_defaults=True))
+        recipe = self.model_copy(update={"model": model, "learner": learner})
+        recipe._selected = selected  # noqa: SLF001
+        return recipe
+
+    def list_cohorts(self) -> list[Recipe]:
+        """Return the recipe of each base model."""
+        return [self.select_cohort(index) for index in range(1 + len(self.cohorts.models))]
+
+    @property
+    def base_models(self) -> str:
+        """The names of all cohorts' models, as `--models` takes them."""
+        return ",".join(one.model.name for one in self.list_cohorts())
+
+    @property
+    def reports_rewards(self) -> bool:
+        """Whether agents send their mean rewards with their updates."""
+        return self.reward.name == "shared" or self.cohorts.share > 0
 
     @property
     def places(self) -> int:
@@ -198,21 +239,22 @@ class Recipe(Options):
         if self.version == 1:
             return _dump_json(dump_stable(self))
         identity = {"stored_identity": self.stored_identity} if self.stored_identity else {}
-        return _dump_json(self.model_dump() | {"version": self.version} | identity)
+        return _dump_json(self.select_cohort(0).model_dump() | {"version": self.version} | identity)
 
     @property
     def digest(self) -> str:
         """Fingerprint of all settings, as 16 hex digits. It stays the same when a release adds options."""
-        return _hash_values(dump_stable(self))
+        return _hash_values(dump_stable(self.select_cohort(0)))
 
     @property
     def identity(self) -> str:
         """Fingerprint of the settings that must match for updates to merge. Agents sign it with the run's name."""
         if self.version == 1:
             return self.digest
+        first, *others = (one.model.model_dump(include={"name", "revision"}) for one in self.list_cohorts())
         return self.stored_identity or _hash_values(
             {
-                "model": self.model.model_dump(include={"name", "revision"}),
+                "model": [first, *others] if others else first,
                 "adapter": self.adapter.model_dump(include={"kind", "rank", "ranks", "alpha", "targets"}),
                 "exchange": dump_stable(self.exchange),
                 "seed": self.seed,
@@ -228,7 +270,7 @@ class Recipe(Options):
         return self.identity == stored.identity and unchanged.digest == stored.digest
 
 
-ADDED[Recipe] = {"privacy": {}}  # here, because `versions.py` cannot import this module
+ADDED[Recipe] = {"privacy": {}, "cohorts": {}}  # here, because `versions.py` cannot import this module
 
 
 def _dump_json(values: dict[str, Any]) -> str:

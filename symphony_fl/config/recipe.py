@@ -35,6 +35,7 @@ from symphony_fl.config.received import NotPlainError, check_text, plugins_of, r
 from symphony_fl.config.versions import VERSION, fill_added_options, read_version
 from symphony_fl.errors import PublicError
 from symphony_fl.storage.adapter_files import AdapterFileError
+from symphony_fl.storage.cohort import read_cohort
 
 RECIPES_FOLDER = Path(__file__).resolve().parents[2] / "recipes"
 # Every stored recipe has these keys. They tell one of version 1 from a recipe that a user wrote in JSON.
@@ -126,7 +127,7 @@ def escape_references(value: Any) -> Any:
 def load_run_of_adapter(folder: Path) -> Recipe | None:
     """Return the recipe of a run directory, or of the run that holds this adapter folder; None for other folders."""
     file = (folder.parents[2] if folder.match("agents/*/*") else folder) / "recipe.json"
-    return load_recipe(str(file)) if file.is_file() else None
+    return load_recipe(str(file)).select_cohort(read_cohort(folder.parent) or 0) if file.is_file() else None
 
 
 def dump_yaml(values: Mapping[str, Any]) -> str:
@@ -354,7 +355,7 @@ def _list_components(recipe: Recipe) -> list[tuple[str, str]]:
         ("selections", exchange.selection.name),
         ("codecs", exchange.codec.name),
         *([("feedback_sources", source.name)] if source else []),
-        ("models", recipe.model.name),
+        *(("models", one.model.name) for one in recipe.list_cohorts()),
         *(("sources", rows.kind) for rows in recipe.tasks.rows),
         *(("skills", name) for name in recipe.tasks.skills),
     ]

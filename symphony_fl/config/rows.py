@@ -126,6 +126,9 @@ class RowsOptions(Options):
         "generated questions about a database; composed adds nested queries, set operations and HAVING, leaves the "
         "joins to a program, and needs `candidates`",
     )
+    public: bool = option(
+        False, "the rows are public, so cohorts may exchange solutions of them (cohorts.share)"
+    )
     cells: Literal["real", "invented"] = option(
         "real", "cells of a database in training; invented: made-up ones under the real schema"
     )

@@ -15,6 +15,7 @@ from copy import deepcopy
 from functools import cache
 from typing import Any, get_args
 
+from symphony_fl.config.cohorts import CohortModel, CohortOptions
 from symphony_fl.config.exchange import EpidemicOptions, ExchangeOptions, TreeOptions
 from symphony_fl.config.layers import chosen, is_section
 from symphony_fl.config.learning import (
@@ -83,6 +84,16 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "whiten": 0,
         "warm_start": 0,
     },
+    CohortOptions: {"models": [], "share": 0},
+    CohortModel: {
+        "name": "",
+        "revision": "",
+        "quantization": "none",
+        "dtype": "float32",
+        "learning_rate": 0.0,
+        "warmup": -1,
+        "supervise": "",
+    },
     ExchangeOptions: {"relay": ""},
     EpidemicOptions: {"decay": 0.0, "match_rate": False},
     TreeOptions: {"match_rate": False},
@@ -140,6 +151,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "tool_seconds": 30.0,
         "warm_start": 0,
         "warm_start_tools": "own",
+        "public": False,
     },
 }
 

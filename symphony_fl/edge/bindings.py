@@ -37,6 +37,7 @@ def parse_bindings(
     writer: Sequence[str] = (),
     env: Sequence[str] = (),
     tools: Sequence[str] = (),
+    public: Sequence[str] = (),
 ) -> Bindings:
     """Parse the `NAME=VALUE` options of `symphony up` that give a skill local data, code or a writer model.
 
@@ -71,9 +72,10 @@ def parse_bindings(
         raise EdgeError("--env: given twice for one name; put several environments in one dict")
     code = {name: entry for name, (entry,) in environments.items()}, _parse_code("--tools", tools, "FILE.py")
     files = _parse_paths("--unlabelled", unlabelled), _parse_paths("--questions", questions)
-    return Bindings(
-        _parse_paths("--data", data), _parse_paths("--test", test), functions, *files, writers, *code
-    )
+    private, shared = _parse_paths("--data", data), _parse_paths("--public", public)
+    if both := private.keys() & shared.keys():
+        raise EdgeError(f"--public and --data both name the rows of {min(both)!r}; give one of them")
+    return Bindings(private | shared, _parse_paths("--test", test), functions, *files, writers, *code, shared)
 
 
 def lacks_name(entry: str) -> bool:

@@ -186,7 +186,15 @@ def start_run(recipe: Recipe, folder: Path, device: Path, *, is_member: bool = F
     )
     write_json(
         folder / AGENTS,
-        {str(agent_id): {"did": first["did"], "node": "", "base": first["base"], "version": ""}},
+        {
+            str(agent_id): {
+                "did": first["did"],
+                "node": "",
+                "base": first["base"],
+                "version": "",
+                "cohort": first.get("cohort", 0),
+            }
+        },
     )
     state = AgentState(start=first["start"], contact=time.time(), addresses=first["addresses"])
     AutonomousState(deadline=deadline, agents={agent_id: state}).save(folder)

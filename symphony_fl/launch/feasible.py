@@ -33,7 +33,8 @@ def check_feasible(recipe: Recipe, in_process: bool) -> None:
     """
     expire_probe()
     check_simulated(recipe, in_process)
-    check_model_exists(recipe.model.name, recipe.model.revision)
+    for cohort in recipe.list_cohorts():
+        check_model_exists(cohort.model.name, cohort.model.revision)
     from symphony_fl.launch.resources import plan_resources  # loads numpy
 
     plan_resources(recipe, in_process=in_process)

@@ -78,7 +78,8 @@ def run_recipe(
             with watch_network(folder, 0 if recipe.open_ended else recipe.rounds, steps):
                 status, reason = _run_once(link, recipe, launch, progress, app, steps)
         else:
-            download_models(recipe, progress)
+            for cohort in recipe.list_cohorts():
+                download_models(cohort, progress)
             with built_meanwhile(recipe, link.environment, progress):
                 status, reason = _run_once(link, recipe, launch, progress, app, steps)
                 if RAY_LATE in reason:

@@ -37,7 +37,7 @@ def download_models(recipe: Recipe, progress: Progress) -> None:
 
 def missing_start(recipe: Recipe, cache: Path | None = None) -> bool:
     """Return whether a CPU run needs a bootstrapped initial adapter that is neither cached nor shipped."""
-    names = {start_name(recipe, agent) for agent in _pick_one_per_rank(recipe)} - {""}
+    names = {start_name(*one) for one in _pick_one_per_cohort(recipe)} - {""}
     return any(_is_missing(name, cache) for name in names) and chosen_device(recipe.model.device) == "cpu"
 
 
@@ -48,13 +48,14 @@ def build(recipe_json: str) -> None:
     recipe = recipe_from_json(recipe_json, files=True)
     ensure_built(recipe.model.name)
     if missing_start(recipe):
-        for agent in _pick_one_per_rank(recipe):
-            recipe_start(recipe, recipe_policy(recipe, agent), agent)
+        for cohort, agent in _pick_one_per_cohort(recipe):
+            recipe_start(cohort, recipe_policy(cohort, agent), agent)
 
 
-def _pick_one_per_rank(recipe: Recipe) -> list[int]:
-    """Return one agent id for each LoRA rank in the recipe."""
-    return list({agent_rank(recipe, agent): agent for agent in range(recipe.agents)}.values())
+def _pick_one_per_cohort(recipe: Recipe) -> list[tuple[Recipe, int]]:
+    """Return the recipe and an agent id for each model and LoRA rank."""
+    agents = {agent_rank(recipe, agent): agent for agent in range(recipe.agents)}
+    return [(cohort, agent) for cohort in recipe.list_cohorts() for agent in agents.values()]
 
 
 @contextmanager

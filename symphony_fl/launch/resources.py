@@ -96,6 +96,9 @@ def plan_resources(recipe: Recipe, *, in_process: bool, stored: Resources | None
         This machine lacks `model.device`, or the device does not support the quantization.
     """
     stored = stored or Resources()
+    recipe = max(
+        recipe.list_cohorts(), key=lambda one: estimate_needed_bytes(one, 1)
+    )  # a worker holds one model
     cores = max(1, count_cores() // _parallel_runs)
     threads = stored.threads if stored.threads <= count_cores() and not recipe.limits.threads else 0
     at_once = count_concurrent_agents(recipe, cores)
@@ -139,7 +142,7 @@ def _divide_memory(recipe: Recipe, tokens: int, most: int, stored: int, in_proce
     stored = 0 if wanted else stored
     needed = max(minimum, wanted, stored)
     # Forked workers share the libraries and weights that their template has loaded.
-    forked = in_process and can_fork() and recipe.model.quantization == "none"
+    forked = in_process and can_fork() and recipe.model.quantization == "none" and not recipe.cohorts.models
     shared = min(free, shape.resident_bytes) if shape is not None and forked else 0
     for at_once in range(most, 0, -1):
         share = shared + (free - shared) // at_once

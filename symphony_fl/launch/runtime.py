@@ -88,7 +88,8 @@ class InProcess:
         """
         with open_launch(recipe, folder) as launch:
             allocate_resources(recipe, folder, progress, in_process=True)
-            download_models(recipe, progress)
+            for cohort in recipe.list_cohorts():
+                download_models(cohort, progress)
             return self._run_process(launch, folder, progress, steps)
 
     def _run_process(self, launch: Launch, folder: Path, progress: Progress, steps: Steps) -> dict[str, Any]:

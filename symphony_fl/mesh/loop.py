@@ -277,6 +277,7 @@ class RoundLoop(ABC, Generic[R]):
             self.replicator.members.tick(now)
             received, missing = dict(self.replicator.received), self.replicator.list_missing(now)
             alive, elected = self.replicator.list_alive(now), self.replicator.elect(now)
+        self._note_split_cohort(alive)
         self._apply_records()  # after the snapshot, so that they cover every received update
         self._reconcile(received, alive, elected)
         del received  # training needs the memory
@@ -501,9 +502,12 @@ class RoundLoop(ABC, Generic[R]):
             self.merge({str(index): received[blob] for index, blob in enumerate(updates)})
             self.publish(received)
         if self.checkpoint.info == before:
-            if self.is_newcomer:  # it may lack updates that the others have folded
+            is_left = self._is_left_behind(alive)
+            if self.is_newcomer and not is_left:  # it may lack updates that the others have folded
                 return
-            is_due = elected == before and self._find_frontier(alive) >= before.round + 2 * window
+            is_due = elected == before and (
+                is_left or self._find_frontier(alive) >= before.round + 2 * window
+            )
             if not (is_due or self.replicator.can_derive(elected)):
                 return
             if (last := before.round + window) > self._attendance.folded:  # or a crash followed the count
@@ -512,6 +516,15 @@ class RoundLoop(ABC, Generic[R]):
         self._attendance.save(self.folder)
         self._commit()
         self.publish()
+
+    def _is_left_behind(self, alive: Mapping[int, Status]) -> bool:
+        """Return whether other cohorts have a later checkpoint, and nobody of this member's cohort offers one."""
+        cohort, own = self.replicator.status.cohort, self.checkpoint.info.round
+        if not all(status.counter for status in alive.values()):
+            return False
+        alike = [status.checkpoint.round for status in alive.values() if status.cohort == cohort]
+        others = [status.checkpoint.round for status in alive.values() if status.cohort != cohort]
+        return max(alike, default=0) <= own < median_high([own, *others])
 
     def _adopt(self, elected: CheckpointInfo, data: bytes) -> None:
         """Replace the checkpoint with the downloaded `data`, or with the initial one if that is empty.
@@ -684,6 +697,16 @@ class RoundLoop(ABC, Generic[R]):
         cause = self._describe_failure(error)
         self._warnings["evaluate"] = [f"member {self.number} could not evaluate round {round}: {cause}"]
 
+    def _note_split_cohort(self, alive: Mapping[int, Status]) -> None:
+        """Add a warning for each peer that took this member's model, but whose updates cannot be merged."""
+        own = self.replicator.status.cohort
+        for member, status in alive.items():
+            if status.cohort != own and status.cohort[:1] == own[:1]:
+                self._warnings[f"cohort {member}"] = [
+                    f"members {self.number} and {member} have different weights or initial adapters for one model, "
+                    "so they merge no updates"
+                ]
+
     def _note_change(self, is_unchanged: bool) -> None:
         """Add a warning if the final model is the initial one."""
         self._warnings["change"] = [
@@ -751,9 +774,12 @@ class RoundLoop(ABC, Generic[R]):
         return SETTLE_TIMEOUTS * self.options.peer_timeout
 
     def _is_agreed(self, alive: Mapping[int, Status]) -> bool:
-        """Return whether all live, unpaused peers have ended with this member's updates and membership records."""
+        """Return whether all live, unpaused peers have ended, in its cohort with this member's updates and records."""
+        cohort = self.replicator.status.cohort
         return all(
-            status.inventory == self.inventory for status in alive.values() if status.phase != "paused"
+            status.inventory == self.inventory if status.cohort == cohort else status.inventory
+            for status in alive.values()
+            if status.phase != "paused"
         )
 
     def _total_counts(self) -> dict[str, float]:

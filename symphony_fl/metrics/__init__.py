@@ -4,6 +4,7 @@ history.py          the recorded events and the run's summary
 validation.py       the validation curve and its plateau; divergence.py: the detection of a diverging run
 regressions.py      warnings about a run that ended below its start; privacy.py: its spending and audit
 capabilities.py     the agents' capabilities in a run; affinity.py: capability vectors, affinity, diversity
+cohorts.py          results by base model
 statistics.py       means over seeds with their 95 % intervals, paired differences
 paper_metrics.py    the metrics of section 6.4 that are defined nowhere else
 """

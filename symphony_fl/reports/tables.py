@@ -10,6 +10,7 @@ from statistics import mean
 from typing import Any
 
 from symphony_fl.errors import printable
+from symphony_fl.metrics.cohorts import describe_cohorts
 from symphony_fl.metrics.privacy import describe_privacy
 from symphony_fl.metrics.regressions import describe_regressions
 from symphony_fl.metrics.statistics import estimate, worded
@@ -104,6 +105,7 @@ def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
         ("status", result["status"]),
         *_describe_accuracy(result),
         *_describe_held_out(result),
+        *describe_cohorts(result),
         *describe_privacy(result),
         ("bytes sent", f"{result['bytes_sent_per_agent']:,.0f} per agent"),
         ("bytes received", f"{result['bytes_received_per_agent']:,.0f} per agent"),
@@ -159,7 +161,9 @@ def _describe_autonomy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
         ("ended by", result["ended_by"]),
         (
             "shared state",
-            "identical on the finished agents" if result["states_agree"] else "differs between agents",
+            "identical on the finished agents" + " of each cohort" * ("cohorts" in result)
+            if result["states_agree"]
+            else "differs between agents",
         ),
         (
             "rounds trained",

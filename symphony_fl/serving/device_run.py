@@ -6,6 +6,7 @@ import json
 from dataclasses import replace
 from pathlib import Path
 
+from symphony_fl.build.cohorts import restore_cohort
 from symphony_fl.build.components import install_sources
 from symphony_fl.build.local_data import set_bindings
 from symphony_fl.config.options import Recipe
@@ -72,4 +73,4 @@ def _read_recipe(folder: Path) -> Recipe:
         text = json.loads(file.read_text(encoding="utf-8"))["recipe_json"]
     except (ValueError, KeyError, TypeError):
         raise FolderError(f"{file}: holds no recipe; restore it from a backup") from None
-    return recipe_from_json(text)
+    return restore_cohort(recipe_from_json(text), folder)

@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from symphony_fl import __version__
+from symphony_fl.build.cohorts import restore_cohort
 from symphony_fl.build.components import install_sources
 from symphony_fl.build.learners import recipe_policy
 from symphony_fl.build.resources import plan_serving
@@ -100,7 +101,9 @@ def export(
         origin = (
             f"The last adapter of recipe `{run.recipe.digest}`. The run's scores describe its best adapter."
         )
-    return _write_export(folder, partial(shutil.copytree, source), run.recipe, title, origin, form)
+    return _write_export(
+        folder, partial(shutil.copytree, source), run.select_recipe(agent), title, origin, form
+    )
 
 
 def export_checkpoint(
@@ -110,7 +113,7 @@ def export_checkpoint(
 
     It is the best trained one by validation; with `last`, or without such an adapter, the last committed one.
     """
-    recipe = load_recipe(str(run / "recipe.json"))
+    recipe = restore_cohort(load_recipe(str(run / "recipe.json")), home_folder(run, agent))
     adapter, round = read_committed_adapter(home_folder(run, agent))
     if not last and (best := read_best_adapter(home_folder(run, agent))) is not None and best.round:
         adapter, round = best.adapter, best.round

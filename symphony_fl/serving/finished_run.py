@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
+from symphony_fl.build.cohorts import restore_cohort
 from symphony_fl.build.components import install_sources, recipe_topology
 from symphony_fl.build.resources import apply_resources, get_local_device, plan_serving
 from symphony_fl.config.options import Recipe
@@ -140,17 +141,24 @@ class FinishedRun:
         return tuple(recipe_topology(self.recipe).graph(self.recipe.rounds).edges)
 
     @cached_property
-    def _placement(self) -> Resources:
-        """The device and resources for serving: the CPU if the accelerator is absent or too small."""
-        return plan_serving(self.recipe, self.resources)
+    def _placements(self) -> dict[int, Resources]:
+        """By cohort, the device and resources for serving: the CPU if the accelerator is absent or too small."""
+        return {}
+
+    def select_recipe(self, agent: RunAgent) -> Recipe:
+        """Return the run's recipe with this agent's base model."""
+        return restore_cohort(self.recipe, agent.home)
 
     def list_available(self) -> list[RunAgent]:
         """Return the agents that can answer now."""
         return list(self.agents)
 
     def policy(self, agent: RunAgent) -> Policy:
-        """Load this agent's adapter into the run's base model, which is shared within the process."""
-        return load_policy(self.recipe, agent.home / ADAPTER, self._placement)
+        """Load this agent's adapter into its base model, which is shared within the process."""
+        recipe = self.select_recipe(agent)
+        if recipe.cohort not in self._placements:
+            self._placements[recipe.cohort] = plan_serving(recipe, self.resources)
+        return load_policy(recipe, agent.home / ADAPTER, self._placements[recipe.cohort])
 
 
 def load_policy(recipe: Recipe, adapter: Path, placement: Resources) -> Policy:

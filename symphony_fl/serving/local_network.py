@@ -252,7 +252,7 @@ class LocalNetwork:
         policy, digest = self._model(did)
         began = time.perf_counter()  # one-time loading does not count towards answer latency
         details = tuple(agent.skills), read_curve(agent.home), Experts(agent.home / FILE)
-        responder = Responder(policy, self.run.recipe, agent.number, *details, *self._consents)
+        responder = Responder(policy, self.run.select_recipe(agent), agent.number, *details, *self._consents)
         answers = responder.answer(list(map(self._build_order, works)))
         took = time.perf_counter() - began
         self._seconds = 0.9 * self._seconds + 0.1 * took / len(works)

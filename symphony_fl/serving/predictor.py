@@ -80,7 +80,13 @@ class Predictor:
     @classmethod
     def from_run(cls, run: FinishedRun, agent: RunAgent, skill: str = "") -> Predictor:
         """Return the predictor of a loaded run's agent."""
-        return cls(run.recipe, agent.home / ADAPTER, agent=agent.number, skill=skill, resources=run.resources)
+        return cls(
+            run.select_recipe(agent),
+            agent.home / ADAPTER,
+            agent=agent.number,
+            skill=skill,
+            resources=run.resources,
+        )
 
     def __call__(self, item: Any, *, constrain: bool = True) -> Prediction:
         """Answer one text, list of messages or row. See `predict`."""
@@ -287,7 +293,8 @@ def load(
     if not 0 <= agent < len(finished.agents):
         raise RecipeError(f"agent = {agent}: must be 0 to {len(finished.agents) - 1}")
     if inputs:
-        recipe, adapter = replace_inputs(finished.recipe, inputs), finished.agents[agent].home / ADAPTER
+        chosen = finished.agents[agent]
+        recipe, adapter = replace_inputs(finished.select_recipe(chosen), inputs), chosen.home / ADAPTER
         return Predictor(recipe, adapter, skill=skill, resources=finished.resources)
     return Predictor.from_run(finished, finished.agents[agent], skill)
 

@@ -30,6 +30,7 @@ VERSIONS = {
     "identity.json": 1,
     "founding.json": 1,
     "privacy.json": 1,
+    "cohort.json": 1,
 }
 STATE_VERSION = 8
 LEGACY_STATE_VERSION = 4  # written by release 0.1

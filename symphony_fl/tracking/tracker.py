@@ -391,7 +391,7 @@ def run_tags(recipe: Recipe) -> dict[str, str]:
         "paradigm": recipe.strategy.name,
         "strategy": recipe.strategy.name,
         "agents": str(recipe.agents),
-        "model": recipe.model.name,
+        "model": recipe.base_models,
         "topology": recipe.topology.name,
         "rule": recipe.exchange.rule.name,
         "selection": recipe.exchange.selection.name,

@@ -5,6 +5,7 @@ plan.py         the recipe for a dataset; defaults.py: its defaults; description
 continuation.py the settings that `--from` takes from an earlier run
 shared_task.py  the recipe and the labels of `--peers`
 privacy.py      the settings of `--epsilon`, and the plan's lines on privacy
+cohorts.py      the settings of `--models`
 scaling.py      the defaults that depend on the model's size
 precision.py    the dtype and quantization that fit; doctor.py: `symphony doctor`
 length.py       the number of rounds; duration.py: their estimated time

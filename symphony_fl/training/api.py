@@ -15,6 +15,7 @@ from symphony_fl.launch.flower import new_run_folder
 from symphony_fl.learning.skills.reward_functions import save_definition, save_reward
 from symphony_fl.learning.skills.reward_source import SourceError
 from symphony_fl.storage.folders import closed_folder, symphony_folder, write_atomically
+from symphony_fl.training.cohorts import split_models
 from symphony_fl.training.plan import TrainRequest, check_new_folder, plan_training, save_recipe
 from symphony_fl.training.privacy import add_privacy_overrides
 
@@ -29,6 +30,8 @@ def train(
     model: str | Path = "",
     overrides: Overrides = (),
     *,
+    models: str | Sequence[str | Path] = (),
+    public: bool = False,
     test: str | Path | Dataset | None = None,
     agents: int | None = None,
     partition: str | None = None,
@@ -66,6 +69,8 @@ def train(
     data : a table, SQLite file, folder, hub dataset, `datasets.Dataset` or `pandas.DataFrame`; or one per agent.
     model : a hub name or a folder; by default that of `start`.
     overrides : recipe changes, as for `load_recipe`. `tasks.rows.OPTION` sets an option of the data.
+    models : several base models instead of `model`, which the agents take in turn.
+    public : declare the rows public, so that agents with different models exchange solutions of them.
     test : data that is evaluated whole and never trained on. By default a tenth of `data` is held out.
     agents : number of agents; by default 4, or one per item of `data`.
     partition : "iid" (default), "dirichlet[:ALPHA[:COLUMN]]", "column:NAME" or "none".
@@ -105,6 +110,7 @@ def train(
         "template": template,
         "metric": metric,
         "documents": documents,
+        "public": public,
         "unlabelled": "" if unlabelled is None else _save_data(unlabelled),
         "questions": "" if questions is None else _save_data(questions),
         "writer": str(writer),
@@ -122,9 +128,10 @@ def train(
     changes = add_privacy_overrides(
         [*_texts(overrides), *_texts(shorthands)], epsilon, privacy_unit, audit=audit
     )
+    first, others = split_models(str(model), models)
     request = TrainRequest(
         sources,
-        str(model),
+        first,
         agents,
         partition,
         rows,
@@ -132,6 +139,7 @@ def train(
         epochs=epochs,
         minutes=minutes,
         start=str(start.folder if isinstance(start, Result) else start),
+        other_models=others,
     )
     recipe = plan_training(request, report)
     directory = directory or new_run_folder(recipe)

@@ -13,7 +13,7 @@ from symphony_fl.config.recipe import LocalRecipeError, load_run_of_adapter
 from symphony_fl.config.rows import RowsOptions
 from symphony_fl.launch.run_directory import read_run_name
 from symphony_fl.storage.adapter_files import CONFIG, adapters_in
-from symphony_fl.storage.folders import named_run
+from symphony_fl.storage.folders import home_folder, named_run
 
 
 @dataclass(frozen=True)
@@ -47,6 +47,10 @@ def read_start(named: str, *, on_devices: bool = False) -> Start:
     """
     folder = named_run(named)
     recipe = load_run_of_adapter(folder)
+    if recipe is not None and recipe.cohorts.models and not folder.match("agents/*/*"):
+        raise LocalRecipeError(
+            f"--from {named}: has several models; name one adapter, such as {home_folder(folder, 0) / 'adapter'}"
+        )
     if not adapters_in(folder):
         if on_devices and recipe is not None:
             return Start(folder, recipe.model.name, recipe.model.revision, recipe, is_on_devices=True)

@@ -98,7 +98,9 @@ def uses_own_loop(recipe: Recipe) -> bool:
 def _choose_exchange(plan: PlanContext, sections: set[str]) -> Values:
     """Return the `exchange` section. Beyond `MAX_EPIDEMIC_AGENTS`, relays sum the updates unless a choice conflicts."""
     recipe, is_matched = plan.recipe, _matches_rate(plan)
-    has_conflict = sections & _TREE_CONFLICTS or recipe.adapter.ranks or recipe.asynchronous
+    has_conflict = (
+        sections & _TREE_CONFLICTS or recipe.adapter.ranks or recipe.cohorts.models or recipe.asynchronous
+    )
     if recipe.aggregates or (recipe.agents > MAX_EPIDEMIC_AGENTS and recipe.gossips and not has_conflict):
         name, selection = "tree", {"name": "cyclic", "density": 0.5}
     else:

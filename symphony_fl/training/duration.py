@@ -6,7 +6,7 @@ of SmolLM2-135M on an AMD EPYC; the accelerators' values are not measured.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 from os.path import commonprefix
 from statistics import fmean
 from typing import TYPE_CHECKING, NamedTuple
@@ -86,6 +86,19 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
 
     All agents share this machine, unless `on_devices` gives each a machine like it.
     """
+    parts = [astuple(_estimate_cohort(one, model, on_devices)) for one in recipe.list_cohorts()]
+    if on_devices or len(parts) == 1:
+        return Durations(*map(max, zip(*parts, strict=True)))
+    fixed, rounds, validations = zip(*parts, strict=True)
+    turns = -(-recipe.agents // count_concurrent_agents(recipe, count_cores()))
+    mean = fmean(rounds[agent % len(rounds)] for agent in range(recipe.agents))
+    return Durations(
+        sum(fixed) - (len(parts) - 1) * START_SECONDS, max(mean, max(rounds) / turns), sum(validations)
+    )
+
+
+def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Durations:
+    """Estimate a run's durations as if all agents had the recipe's selected model."""
     learner, device = recipe.learner, chosen_device(recipe.model.device).partition(":")[0]
     threads: float
     at_once = recipe.agents if on_devices else count_concurrent_agents(recipe, count_cores())

@@ -37,6 +37,7 @@ from symphony_fl.learning.skills import SKILLS
 from symphony_fl.learning.skills.base import CONTROL
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.storage.folders import closed_run_folder, quote_path, write_atomically
+from symphony_fl.training.cohorts import choose_cohort_defaults, describe_models
 from symphony_fl.training.continuation import Start, read_start
 from symphony_fl.training.defaults import PATIENCE, build_defaults, choose_defaults
 from symphony_fl.training.description import describe_plan
@@ -69,6 +70,7 @@ class TrainRequest:
     on_devices : `data` is only a sample to infer settings from; each device names its own data.
     epochs, minutes : passes over the rows, and a limit on the time; by default one pass within a cap.
     start : a run or PEFT folder to continue from, whose base model is the default of `model`.
+    other_models : further base models, which agents take in turn with `model`.
     """
 
     data: Sequence[str]
@@ -81,6 +83,7 @@ class TrainRequest:
     epochs: float | None = None
     minutes: float | None = None
     start: str = ""
+    other_models: Sequence[str] = ()
 
 
 def plan_training(request: TrainRequest, report: Report) -> Recipe:
@@ -107,6 +110,11 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
 
     if is_private := bool(plan.recipe.privacy.epsilon):
         defaults = choose_private_defaults(plan, defaults, build())
+    if request.other_models or plan.recipe.tasks.rows[0].public:
+        others = [_plan_alone(request, name, report) for name in request.other_models]
+        defaults = merged(
+            Recipe, defaults, choose_cohort_defaults(build(), others, defaults["tasks"]["rows"][0])
+        )
     hardware, notes = _fit_accelerator(request, source, plan, build)
     if is_private:
         batch = choose_batch(plan, partial(build, hardware), request.epochs, request.minutes)
@@ -119,7 +127,7 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
         length.warning
     )
     remarks = ([] if recipe.open_ended else remarks) + [f"note: {note}" for note in notes]
-    remarks = describe_privacy(recipe, on_devices=request.on_devices) + remarks
+    remarks = describe_models(recipe) + describe_privacy(recipe, on_devices=request.on_devices) + remarks
     summary = describe_length(recipe, durations, is_sample=request.on_devices)
     for line in (*source.describe(plan, recipe), *describe_plan(recipe, plan.model, summary, remarks)):
         report(line)
@@ -128,10 +136,22 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     if not request.on_devices:
         return recipe
     rows = defaults["tasks"]["rows"][0] | {"source": ""}
-    report(describe_device_memory(recipe))
-    needed = f"--data {rows['name']}=PATH" if request.data else f"--env {rows['name']}=FILE.py:CLASS"
+    for cohort in recipe.list_cohorts():
+        report(f"{cohort.model.name}: " * bool(recipe.cohorts.models) + describe_device_memory(cohort))
+    flag = "--public" if rows.get("public") else "--data"
+    needed = f"{flag} {rows['name']}=PATH" if request.data else f"--env {rows['name']}=FILE.py:CLASS"
     report(f"the recipe's template and labels are sent to the devices; each needs {needed}")
     return check_recipe(build(hardware, sizes, {"tasks": {"rows": [rows]}}), local=False)
+
+
+def _plan_alone(request: TrainRequest, model: str, report: Report) -> Recipe:
+    """Return the recipe that a further model would get in a run of its own."""
+    report(f"loading {model} ...")
+    first_only = ("cohorts.", "model.name=", "model.revision=", f"{_ROW_KEY}public=")
+    overrides = [item for item in request.overrides if not item.startswith(first_only)]
+    rows = {**request.rows, "public": False}
+    alone = replace(request, model=model, other_models=(), start="", overrides=overrides, rows=rows)
+    return plan_training(alone, lambda line: None)
 
 
 def _read_request(
@@ -149,6 +169,8 @@ def _read_request(
     keys = _list_keys(overrides) | {_ROW_KEY + key for key in options}
     options = source.prepare_options(options, earlier)
     base = build_defaults(name, request.agents, options, source.rounds)
+    if request.other_models:
+        base["cohorts"] = {"models": [{"name": other} for other in request.other_models]}
     if start is not None:
         if "adapter.start" in keys:
             raise LocalRecipeError("--from and adapter.start both name an adapter; give one of them")

@@ -13,6 +13,8 @@ from typing import Any
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.build.preflight import preflight
 from symphony_fl.config.bindings import Bindings
+from symphony_fl.config.cohorts import CohortModel
+from symphony_fl.config.learning import ModelOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.paths import parse_reward_model, resolve_row_paths
 from symphony_fl.config.recipe import LocalRecipeError
@@ -81,20 +83,26 @@ def plan_shared_task(
             return plan_shared_task(request, report, answers)
     if "tasks.evaluate_every" not in keys:
         recipe = _change(recipe, "tasks", evaluate_every=math.ceil(recipe.rounds / EVALUATIONS))
-    for item in infer_model_overrides(
-        recipe.model.name, recipe.model.revision, recipe.model.quantization, pin=True
-    ):
-        recipe = _change(recipe, "model", revision=item.removeprefix("model.revision="))
+    recipe = _change(recipe, "model", revision=_find_commit(recipe.model))
+    others = [one.model_copy(update={"revision": _find_commit(one)}) for one in recipe.cohorts.models]
+    recipe = _change(recipe, "cohorts", models=others)
     if recipe.adapter.start and not recipe.adapter.earlier_run:
         if not (Path(recipe.adapter.start) / MEMBER).is_file():
             raise LocalRecipeError("--from: with --peers, it must name an earlier run with peers")
         recipe = _change(recipe, "adapter", start=f"run:{read_run_name(Path(recipe.adapter.start))}")
     own |= {"data": own.pop("source"), "rewards": options.rewards, "env": options.env, "tools": options.tools}
+    own["public"] = own["data"] * options.public
     names = [entry if parse_reward_model(entry) else os.path.basename(entry) for entry in options.rewards]
     code = {"env": os.path.basename(options.env), "tools": list(map(os.path.basename, options.tools))}
     return _change_rows(recipe, rewards=names, **code), Bindings(
         **{key: {options.name: value} for key, value in own.items() if value}
     )
+
+
+def _find_commit(model: ModelOptions | CohortModel) -> str:
+    """Return the commit of a hub model's revision, or the revision of any other model."""
+    pins = infer_model_overrides(model.name, model.revision, model.quantization, pin=True)
+    return pins[0].removeprefix("model.revision=") if pins else model.revision
 
 
 def reset_tracking(recipe: Recipe) -> Recipe:
@@ -128,6 +136,7 @@ def describe_task(recipe: Recipe) -> dict[str, str]:
         + ("until stopped" if recipe.open_ended else f"{recipe.rounds} rounds"),
         "shared": "adapter updates and mean rewards"
         + ", and answers to the members' requests" * recipe.requests
+        + ", and solutions of --public rows" * bool(recipe.cohorts.share)
         + ". Rows stay here, but updates can reveal their content",
     }
     if (privacy := recipe.privacy).epsilon:

@@ -151,10 +151,16 @@ def open_envelope(data: bytes, expectation: Expectation) -> Update:
         raise refusals.WrongRun("the message belongs to another run")
     sender = _verify_sender(data, header, expectation)
     _check_round(header.round, sender, expectation)
-    expected_hints = session.base[:HINT_BYTES], session.layout[:HINT_BYTES]
-    if expectation.mixed and (header.base, header.layout) != expected_hints:
+    if expectation.mixed and is_foreign(header, session):
         return Update(
-            sender, header.round, session.kind, *_EMPTY_UPDATE, header.adapter, header.rewards, header.heard
+            sender,
+            header.round,
+            session.kind,
+            *_EMPTY_UPDATE,
+            header.adapter,
+            header.rewards,
+            header.heard,
+            is_foreign=True,
         )
     if header.base != session.base[:HINT_BYTES]:
         raise refusals.WrongBase("the update is for another base model")
@@ -171,10 +177,15 @@ def open_envelope(data: bytes, expectation: Expectation) -> Update:
 def read_again(data: bytes, session: Session) -> tuple[np.ndarray, np.ndarray]:
     """Decode a verified envelope to indices, int64 [k], and values, float32 [k]. Empty for another model or layout."""
     header, payload = _split_envelope(data, session.max_bytes)
-    if (header.base, header.layout) != (session.base[:HINT_BYTES], session.layout[:HINT_BYTES]):
+    if is_foreign(header, session):
         return _EMPTY_UPDATE
     indices = _read_indices(header, payload[: header.index_bytes], session.selection)
     return indices, _read_values(header, payload[header.index_bytes :], session.codec)
+
+
+def is_foreign(header: Header, session: Session) -> bool:
+    """Return whether an envelope is for another base model, initial adapter or layout than the session's."""
+    return (header.base, header.layout) != (session.base[:HINT_BYTES], session.layout[:HINT_BYTES])
 
 
 def read_header(data: bytes) -> Header:

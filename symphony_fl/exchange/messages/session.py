@@ -33,6 +33,7 @@ class Session:
     kind : a key of `header.KINDS`; a rule's `kind`.
     selection : the sparsifier, which also holds P.
     codec : the value codec.
+    foreign_bytes : the size limit of other cohorts' envelopes.
     """
 
     run: bytes
@@ -41,6 +42,7 @@ class Session:
     kind: str
     selection: Selection
     codec: Codec
+    foreign_bytes: int = 0
 
     def __post_init__(self) -> None:
         for name in ("run", "base", "layout"):
@@ -54,7 +56,8 @@ class Session:
         """The maximum size of an envelope in this session."""
         size = self.selection.size
         indices = 0 if self.selection.shared else 5 * size + 64
-        return LENGTH_BYTES + HEADER_LIMIT + SIGNATURE_BYTES + indices + self.codec.nbytes(size)
+        own = LENGTH_BYTES + HEADER_LIMIT + SIGNATURE_BYTES + indices + self.codec.nbytes(size)
+        return max(own, self.foreign_bytes)
 
 
 @accept_old_keyword("terms", "session")
@@ -115,6 +118,7 @@ class Update:
     rewards : the sender's self-reported rewards.
     heard : 4 bytes of a digest of the updates that the sender received for an earlier round; 0 for none.
         Runs without a coordinator compare inventories instead, and send the stamp of `mesh/pace.py` here.
+    is_foreign : whether it is for another model or layout, so that its indices and values were not read.
     """
 
     sender: str
@@ -125,3 +129,4 @@ class Update:
     adapter: bytes
     rewards: tuple[RewardReport, ...]
     heard: int = 0
+    is_foreign: bool = False

@@ -5,6 +5,8 @@ Section 5.1: "broadcasting selected tasks or evaluations to peers, allowing for 
     message = mark (4 bytes) | body (msgpack) | signature (64 bytes)
     body    = [version, run hint, sender hint, round, [[skill, difficulty, text, success rate, attempts], ...]]
 
+A solution for another cohort has a sixth field, the hash of its row's prompt, and its text is the completion.
+
 A task is sent as the text that its sender's model wrote, never with an answer: the receiver evaluates the text with
 its own executor. Only the canonical encoding is accepted. The Ed25519 signature is over a domain separator, the full
 digest of the run and every byte before it. So no task message passes for an envelope or for another run's.
@@ -34,6 +36,7 @@ MARK = b"SFTL"
 """The magic bytes of a task message. Read as an envelope's header length, they are out of range."""
 MAX_TASKS = 32
 MAX_TEXT = 512  # bytes of UTF-8
+MAX_SOLUTION = 4096  # bytes of UTF-8
 MAX_SKILL = 32  # bytes of UTF-8
 MAX_DIFFICULTY = 255
 MAX_ATTEMPTS = (1 << 16) - 1
@@ -54,6 +57,7 @@ class SharedTask:
     difficulty : 0..255.
     text : the proposal, at most 512 bytes of UTF-8.
     success : the sender's mean reward in [0, 1], over attempts, 1..65535.
+    row : if `text` is a solution, of at most 4,096 bytes, the hash of its prompt.
     """
 
     skill: str
@@ -61,6 +65,16 @@ class SharedTask:
     text: str
     success: float
     attempts: int
+    row: int | None = None
+
+    @property
+    def max_bytes(self) -> int:
+        """The size limit of `text`."""
+        return MAX_TEXT if self.row is None else MAX_SOLUTION
+
+    def list_fields(self) -> list[Any]:
+        """Return the fields as they are sent."""
+        return list(astuple(self))[: 5 if self.row is None else 6]
 
 
 @dataclass(frozen=True)
@@ -82,9 +96,9 @@ def fitting(tasks: Sequence[SharedTask]) -> list[SharedTask]:
     bytes_left = LETTER_LIMIT - _OVERHEAD - _HEAD
     selected: list[SharedTask] = []
     for task in tasks:
-        if len(task.text.encode()) > MAX_TEXT:
+        if len(task.text.encode()) > task.max_bytes:
             continue
-        bytes_left -= len(pack(astuple(task)))
+        bytes_left -= len(pack(task.list_fields()))
         if bytes_left < 0 or len(selected) == MAX_TASKS:
             break
         selected.append(task)
@@ -108,7 +122,7 @@ def seal_task_message(run: bytes, private_key: bytes, round: int, tasks: Sequenc
     """
     if not 0 <= round < ROUND_LIMIT:
         raise ValueError(f"round {round}: must be 0 to {ROUND_LIMIT - 1}")
-    rows = [list(astuple(task)) for task in tasks]
+    rows = [task.list_fields() for task in tasks]
     try:
         _parse_tasks(rows)
     except refusals.Refusal as error:
@@ -183,10 +197,12 @@ def _parse_tasks(rows: Any) -> tuple[SharedTask, ...]:
 
 def _parse_task(row: Any) -> SharedTask:
     """Parse a [skill, difficulty, text, success, attempts] row. Raises Malformed, TooLong or NotFinite."""
-    if not isinstance(row, list) or [type(part) for part in row] != [str, int, str, float, int]:
+    types = [str, int, str, float, int]
+    if not isinstance(row, list) or list(map(type, row)) not in (types, [*types, int]):
         raise refusals.Malformed("task message: a task is not (skill, difficulty, text, success, attempts)")
-    skill, difficulty, text, success, attempts = row
-    for field, value, max_bytes in (("skill", skill, MAX_SKILL), ("text", text, MAX_TEXT)):
+    skill, difficulty, text, success, attempts = row[:5]
+    task = SharedTask(*row)
+    for field, value, max_bytes in (("skill", skill, MAX_SKILL), ("text", text, task.max_bytes)):
         if len(value.encode()) > max_bytes:
             raise refusals.TooLong(f"{field} has {len(value.encode())} bytes; the limit is {max_bytes}")
     if not math.isfinite(success):
@@ -195,4 +211,4 @@ def _parse_task(row: Any) -> SharedTask:
         raise refusals.Malformed(
             f"task message: difficulty = {difficulty}, success = {success} or attempts = {attempts} is out of range"
         )
-    return SharedTask(skill, difficulty, text, success, attempts)
+    return task

@@ -70,6 +70,7 @@ class Status(NamedTuple):
     addresses: Annotated[tuple[str, ...], Field(max_length=16)] = ()
     checkpoint: CheckpointInfo = CheckpointInfo()
     inventory: Digest = b""
+    cohort: Digest = b""  # with several models: the index of the agent's, and the digest of its start
 
 
 class Chunk(NamedTuple):
@@ -137,7 +138,7 @@ def open_packet(data: bytes, run: bytes) -> tuple[str, Packet]:
 
 def seal_status(key: bytes, run: bytes, status: Status) -> bytes:
     """Serialize and sign a heartbeat with the private `key`, for the run with digest `run`."""
-    return seal_signed("status", key, run, status)
+    return seal_signed("status", key, run, status if status.cohort else status[:-1])  # 0.3 lacks the field
 
 
 def open_status(data: bytes, run: bytes) -> tuple[str, Status]:

@@ -175,7 +175,7 @@ class Replicator:
         return self.members.list_alive(self.roster.keys() - {self.members.number}, now)
 
     def elect(self, now: float) -> CheckpointInfo:
-        """Return the checkpoint to continue from, by a vote of the live agents (see `elect_checkpoint`).
+        """Return the checkpoint to continue from, by a vote of the cohort's live agents (see `elect_checkpoint`).
 
         Until each agent has sent a heartbeat or timed out, return this agent's own. Late joiners that have not trained
         yet do not vote.
@@ -185,7 +185,9 @@ class Replicator:
             return local
         # Newcomers do not vote, or their empty checkpoints could outvote the members that hold the state.
         infos = [
-            status.checkpoint for agent, status in alive.items() if not self.is_newcomer(agent, status.round)
+            status.checkpoint
+            for agent, status in alive.items()
+            if status.cohort == self.status.cohort and not self.is_newcomer(agent, status.round)
         ]
         infos = [info for info in infos if info.blob not in self._rejected]
         if infos and self.is_newcomer(self.members.number, self.status.round):

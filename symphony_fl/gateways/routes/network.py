@@ -100,7 +100,7 @@ def network(gateway: Gateway) -> Network:
     return Network(
         did=gateway.access.did,
         version=__version__,
-        base_model=gateway.run.recipe.model.name,
+        base_model=gateway.run.recipe.base_models,
         skills={card.skill: card.summary for card in cards_of(gateway.run.skills)},
     )
 

@@ -8,13 +8,14 @@ from typing import Any, get_type_hints
 
 from pydantic import TypeAdapter, ValidationError
 
+from symphony_fl.data.names import normalize_name
+
 _CONVERTED = (int, float, bool, int | None, float | None, bool | None)
 
 
 def match_name(text: str, names: Collection[str]) -> str:
-    """Return the name that differs from `text` only in case and spaces, or else `text`."""
-    key = "_".join(text.casefold().split())
-    matches = (name for name in names if "_".join(name.casefold().split()) == key)
+    """Return the name that differs from `text` only in case and separators, or else `text`."""
+    matches = (name for name in names if normalize_name(name) == normalize_name(text))
     return text if text in names else next(matches, text)
 
 

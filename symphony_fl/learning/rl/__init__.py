@@ -8,7 +8,7 @@ policy_gradient.py   the step that learners share; batches.py, shared_prompts.py
 micro_batches.py     passes that fit the memory budget; token_scores.py: logits in chunks
 rollout_learner.py   a step on rollouts that others sampled; rollouts.py: how those are checked
 rewards.py           rewards and scores of completions; supervised.py: supervised targets
-label_skew.py        logit adjustment of supervised targets
+label_skew.py        logit adjustment of supervised targets; solutions.py: other models' solutions as targets
 shared_reward.py     one agent's windowed average of all agents' rewards; probes.py: the tasks that measure them
 step_check.py        a checked step, for `symphony doctor`
 trl_grpo.py          the same learner by TRL

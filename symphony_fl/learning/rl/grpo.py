@@ -42,6 +42,7 @@ from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.probes import Probes
 from symphony_fl.learning.rl.rewards import score_groups
 from symphony_fl.learning.rl.sampling import Rollout
+from symphony_fl.learning.rl.solutions import SOLUTION_WEIGHT, Solution, select_better
 from symphony_fl.learning.rl.supervised import Supervision
 from symphony_fl.learning.skills import Task
 from symphony_fl.learning.tasks.task_sampler import Sampler
@@ -83,6 +84,7 @@ class GRPO:
     """A GRPO learner that trains the adapter of ``policy`` in place. `state` returns its optimizer's state.
 
     ``reference`` is the adapter, float32 [size], that the KL term refers to; by default the base model.
+    The tasks of ``solutions`` take up to half of the prompts, and a solution is taught if it beats their group.
     """
 
     def __init__(
@@ -97,7 +99,9 @@ class GRPO:
         proposer: TaskProposer | None = None,
         places: Places | None = None,
         reference: np.ndarray | None = None,
+        solutions: Mapping[Task, Solution] | None = None,
     ) -> None:
+        self.solutions = solutions or {}
         self.anchor = Anchor(settings.kl, reference) if settings.kl else None
         self.places = places or Places(settings.prompts // 2)
         self.supervision = supervision
@@ -125,6 +129,8 @@ class GRPO:
         for step in range(steps):
             self.gradient.optimizer.rate = self.settings.compute_rate(round, step, steps)
             tasks, targets = self.compose_step(proposals[step::steps], round, step)
+            received = list(self.solutions)[step::steps][: len(tasks) // 2]
+            tasks[: len(received)] = received
             with meter.skipping():
                 if tasks := self.gradient.readable(tasks, meter):
                     seeds = np.random.SeedSequence([self.seed, _STREAM, round, step]).generate_state(2)
@@ -177,8 +183,11 @@ class GRPO:
         losses = None
         if only_unsolved:
             targets += _list_unsolved(tasks, scores_NG)
-        if self.supervision is not None and targets:
-            losses = partial(self.supervision.compute_losses, self.gradient, targets, meter)
+        if better := select_better(self.solutions, tasks, scores_NG.mean(dim=1).tolist()):
+            meter.metrics["solutions/taught"] = meter.metrics.get("solutions/taught", 0.0) + len(better)
+        if targets := targets + better:
+            supervision = self.supervision or Supervision(self.sampler, 0, SOLUTION_WEIGHT)
+            losses = partial(supervision.compute_losses, self.gradient, targets, meter)
         rates = dict(zip(tasks, scores_NG.mean(dim=1).tolist(), strict=True))
         proposed = [one for draft in drafts for one in (draft(rates) if callable(draft) else [draft])]
         self.gradient.update([scored, *proposed], int(seeds[1]), meter, extra_losses=losses)

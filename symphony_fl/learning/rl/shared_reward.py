@@ -189,6 +189,11 @@ class SharedReward:
             return min(max(value, own_mean - SWAY), own_mean + SWAY)
         return value
 
+    def get_mean(self, agent: int, skill: str) -> float:
+        """Return one agent's mean reward on a skill over its stored reports; 0 without any."""
+        at = slice(agent, agent + 1), slice(None), self.skills.index(skill)
+        return float((self._counts_NKS[at] * self._means_NKS[at]).sum() / max(1, self._counts_NKS[at].sum()))
+
     def state(self) -> dict[str, np.ndarray]:
         """Return copies of the state: ``rounds`` int64 [N, K], ``counts`` int32 and ``means`` float32 [N, K, S]."""
         return {name: array.copy() for name, array in self._arrays().items()}

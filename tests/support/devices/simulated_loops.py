@@ -28,7 +28,8 @@ SMALL = """
 
 
 class Network:
-    def __init__(self, folder, *overrides, loss=0.0, defaults=SMALL):
+    def __init__(self, folder, *overrides, loss=0.0, defaults=SMALL, cohorts=None):
+        self.cohorts = cohorts or {}
         self.folder, self.loss = folder, loss
         self.recipe = check_recipe(load_recipe("given_tasks", [*defaults, *overrides]))
         self.now, self.rng = 0.0, random.Random(0)
@@ -40,7 +41,8 @@ class Network:
             self.start(number)
 
     def start(self, number):
-        agent = Agent(Home(self.folder / str(number)), number, self.recipe, "run")
+        recipe = self.recipe.select_cohort(self.cohorts.get(number, number))
+        agent = Agent(Home(self.folder / str(number)), number, recipe, "run")
         agent.admit(self.roster, b"")
         fresh = Assignment(operator=did_from_public_key(public_key_of(OPERATOR_KEY)))
         assignment = read_assignment(agent.home.folder) or fresh
@@ -95,10 +97,14 @@ class Network:
 
     def finish(self):
         loops = self.loops.values()
+        cohorts = len({loop.agent.recipe.cohort for loop in loops})
         self.run_until(
-            lambda: all(loop.final for loop in loops) and len({loop.inventory for loop in loops}) == 1
+            lambda: (
+                all(loop.final for loop in loops)
+                and len({(loop.agent.recipe.cohort, loop.inventory) for loop in loops}) == cohorts
+            )
         )
-        assert len({loop.final["adapter"] for loop in loops}) == 1
+        assert len({loop.final["adapter"] for loop in loops}) == cohorts
         assert all(
             loop.agent.home.load().adapter.tobytes() == loop.agent.state.adapter.tobytes() for loop in loops
         )

@@ -224,6 +224,11 @@ class PromptAnswer:
         """Return the task of a row of the training source."""
         return self._make_task(self._rows.examples[index], int(self._levels[index]))
 
+    def find_training_task(self, prompt_hash: int) -> Task | None:
+        """Return the task of the source's row with this `hash_prompt`, unless it is held out."""
+        index = self._rows.find_index(prompt_hash)
+        return None if index is None or self.is_held_out((task := self.get_task(index)).prompt) else task
+
     def test_tasks(self) -> list[Task]:
         """Return every row of the test data as a task; none without test data."""
         return [] if self._test is None else [self._make_task(example) for example in self._test.examples]

@@ -85,10 +85,16 @@ class RowSet:
 
     def find(self, prompt: str) -> Example | None:
         """Return the first example with this prompt, or None."""
-        key = np.uint64(hash_prompt(prompt))
-        index = int(np.searchsorted(self.examples.hashes, key, sorter=self._order))
-        example = self.examples[int(self._order[min(index, len(self.examples) - 1)])]
-        return example if example.prompt == prompt else None
+        index = self.find_index(hash_prompt(prompt))
+        return example if index is not None and (example := self.examples[index]).prompt == prompt else None
+
+    def find_index(self, prompt_hash: int) -> int | None:
+        """Return the index of the first example with this `hash_prompt`, or None."""
+        position = int(
+            np.searchsorted(self.examples.hashes, np.uint64(max(0, prompt_hash)), sorter=self._order)
+        )
+        index = int(self._order[min(position, len(self.examples) - 1)])
+        return index if int(self.examples.hashes[index]) == prompt_hash else None
 
     def list_values(self, column: str) -> list[str]:
         """Return each example's value in a column as text, or its first answer if `column` is empty."""
