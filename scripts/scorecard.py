@@ -37,6 +37,7 @@ from symphony_fl.storage.versions import read_result
 ROOT = Path(__file__).resolve().parents[1]
 RECORDS, PAGE = ROOT / "docs/scorecard.json", ROOT / "docs/scorecard.md"
 MODEL, DEFAULTS, ALTERNATIVE = "HuggingFaceTB/SmolLM2-135M-Instruct", "defaults", "alternative"
+LARGER = "HuggingFaceTB/SmolLM2-360M-Instruct"
 SPIDER_DATABASES = ("concert_singer", "dog_kennels", "pets_1", "tvshow")
 SNIPS = "`snips/`: the 2017-06-custom-intent-engines folder of sonos/nlu-benchmark (Coucke et al., 2018)"
 _SECTIONS = {"adapter", "learner", "exchange", "topology", "curriculum", "selfplay", "reward"}
@@ -81,6 +82,11 @@ def prepare_snips(data: Path, work: Path) -> dict[str, Any]:
     return {"data": work / "snips.csv", "test": work / "snips_test.csv"}
 
 
+def prepare_cohorts(data: Path, work: Path) -> dict[str, Any]:
+    """Give SNIPS as public rows to two small agents and a larger one."""
+    return prepare_snips(data, work) | {"model": "", "models": [MODEL, LARGER], "public": True, "agents": 3}
+
+
 def prepare_banking(data: Path, work: Path) -> dict[str, Any]:
     """Name the files of banking77."""
     return {"data": data / "banking77/train.csv", "test": data / "banking77/test.csv"}
@@ -119,6 +125,7 @@ def prepare_spider(data: Path, work: Path) -> dict[str, Any]:
 
 
 LINEAR = "a linear classifier on the pooled rows, without privacy", classify_linearly
+ALONE = "agents=2", "cohorts.models=[]", "tasks.rows.public=false"
 JOBS = {
     "snips": Job("Seven labels", SNIPS, prepare_snips, alternative=LINEAR),
     "banking77": Job(
@@ -159,6 +166,25 @@ JOBS = {
         ("privacy.epsilon=8",),
         LINEAR,
     ),
+    "private-grpo": Job(
+        "Seven labels by GRPO at ε = 8",
+        SNIPS,
+        prepare_snips,
+        {},
+        ("privacy.epsilon=8", "learner.supervised=0"),
+        LINEAR,
+    ),
+    "cohorts": Job(
+        "Seven labels by GRPO, two agents with a 360M peer",
+        SNIPS,
+        prepare_cohorts,
+        {
+            "no solutions": ("cohorts.share=0",),
+            "no peer, equal compute": (*ALONE, "rounds=16", "tasks.patience=0"),
+        },
+        ("learner.supervised=0", "rounds=10"),
+        LINEAR,
+    ),
 }
 
 
@@ -195,12 +221,11 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
             first = next(iter(select_runs(records, name, DEFAULTS)), None)
             if first is None:
                 sys.exit(f"{name}: run the arm {DEFAULTS!r} before {arm!r}")
-            overrides += [*job.arms[arm], f"rounds={first['rounds']}"]
+            overrides += [f"rounds={first['rounds']}", *job.arms[arm]]
             if "privacy" in first["settings"]:  # its batch fills the time
                 overrides.append(f"learner.supervised={first['settings']['learner']['supervised']}")
-        sf.train(
-            model=MODEL, overrides=overrides, seed=seed, folder=folder, **job.prepare(data, made(work / name))
-        )
+        arguments = {"model": MODEL} | job.prepare(data, made(work / name))
+        sf.train(overrides=overrides, seed=seed, folder=folder, **arguments)
     elif not (folder / "result.json").exists() or read_result(folder)["status"] != "completed":
         if not (folder / "result.json").exists() and (history := folder / "history.jsonl").exists():
             earlier = (
@@ -211,6 +236,8 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
     events = sorted(
         History(folder / "history.jsonl").events("evaluate"), key=lambda one: (one.round, one.agent)
     )
+    larger = [one.solved for one in events if recipe.select_cohort(one.agent).cohort][-1:]
+    events = [one for one in events if not recipe.select_cohort(one.agent).cohort]
     return {
         "job": name,
         "arm": arm,
@@ -224,7 +251,7 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
         # One digit per test row, for each distinct adapter.
         "before": list({one.adapter: one.solved for one in events if one.round == 0}.values()),
         "after": list({one.adapter: one.solved for one in events if one.round == events[-1].round}.values()),
-    }
+    } | ({"larger": larger} if larger else {})
 
 
 def run_alternative(name: str, data: Path, work: Path) -> Record:
@@ -271,6 +298,13 @@ def render_page(records: list[Record]) -> str:
                 ", ".join(dict.fromkeys(one["commit"] for one in runs)),
                 describe_alternative(name, records) if arm == DEFAULTS else "",
             ]
+            if "larger" in runs[0]:
+                larger = read_scores(runs, "larger")
+                cells[3] += f"; the peer {np.mean(list(larger.values())):.3f}"
+                if arm != DEFAULTS:
+                    cells[4] += (
+                        f"; the peer {describe_difference(larger, read_scores(arms[DEFAULTS], 'larger'))}"
+                    )
             lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(
         [

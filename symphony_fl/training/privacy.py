@@ -9,7 +9,7 @@ from statistics import fmean
 
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.build.components import build_row_skill
-from symphony_fl.build.privacy import can_prepare_start, compute_rate
+from symphony_fl.build.privacy import can_prepare_start, compute_rate, get_batch
 from symphony_fl.build.sources import PlanContext, Values, get_source
 from symphony_fl.config.layers import merged
 from symphony_fl.config.options import Recipe
@@ -23,6 +23,7 @@ from symphony_fl.training.scaling import choose_scale
 
 ROUNDS = 24
 RATE = 8e-2
+FULL_SIGNAL = 50.0  # batch over noise multiplier, below which the rate falls in proportion
 TARGET_CLIP = 4.0  # a lower one weights a solved row like a wrong one
 LAYERS = 0.4  # noise in earlier layers costs more than they learn
 MIN_BATCH = 8
@@ -115,14 +116,15 @@ def choose_batch(
 
 
 def choose_noise(recipe: Recipe) -> Values:
-    """Return the least noise at which all steps fit the budget."""
+    """Return the least noise at which all steps fit the budget, and a learning rate that this noise allows."""
     options, steps = recipe.privacy, recipe.rounds * recipe.learner.steps
     try:
-        return {
-            "privacy": {"noise": calibrate_noise(options.epsilon, compute_rate(recipe), steps, options.delta)}
-        }
+        noise = calibrate_noise(options.epsilon, compute_rate(recipe), steps, options.delta)
     except ValueError as error:
         raise LocalRecipeError(f"--epsilon: {error}") from None
+    # Adam's steps keep their length when they hold only noise, which would ruin the model.
+    rate = recipe.learner.learning_rate * min(1.0, get_batch(recipe) / noise / FULL_SIGNAL)
+    return {"privacy": {"noise": noise}, "learner": {"learning_rate": float(f"{rate:.2g}")}}
 
 
 def describe_privacy(recipe: Recipe, *, on_devices: bool) -> list[str]:

@@ -20,12 +20,23 @@ def write_assistant(folder):
     return folder / "rows.jsonl", {"env": f"{scorecard.ROOT}/scripts/convert_assistant.py:APPS"}
 
 
+def write_labels(folder):
+    (folder / "rows.csv").write_text(
+        "text,label\n" + "".join(f"note {n},{'abcdefg'[n % 7]}\n" for n in range(2000))
+    )
+    return folder / "rows.csv", {}
+
+
 STAND_INS = {
     "assistant": write_assistant,
     "spider": lambda folder: (DATA / "shop.sqlite", {}),
-    "private": lambda folder: (DATA / "tickets.csv", {}),
+    **dict.fromkeys(("snips", "private", "private-grpo", "cohorts"), write_labels),
 }
-FITTED = {"private": ("supervised", "max_new_tokens")}  # to the machine and the data
+FITTED = {  # to the machine and the data
+    "private": ("supervised", "max_new_tokens"),
+    "private-grpo": ("prompts", "learning_rate", "max_new_tokens"),
+    **dict.fromkeys(("snips", "cohorts"), ("max_new_tokens",)),
+}
 
 
 @pytest.mark.parametrize("job", sorted({record["job"] for record in RECORDS if "settings" in record}))

@@ -37,6 +37,18 @@ def plan_for_devices(model, file, *overrides):
     return plan_training(TrainRequest([file], model, overrides=overrides, on_devices=True), lambda line: None)
 
 
+def test_the_learning_rate_falls_where_noise_dominates(chat_model, write_tickets):
+    file, rates = write_tickets(), []
+    for setting in (
+        "privacy.units=5000",
+        "privacy.units=100",
+        "privacy.units=20",
+        "learner.learning_rate=0.5",
+    ):
+        rates.append(plan_for_devices(chat_model, file, "privacy.epsilon=8", setting).learner.learning_rate)
+    assert 0.08 == rates[0] > rates[1] > rates[2] and rates[3] == 0.5
+
+
 def test_the_plan_states_the_guarantee_or_its_lack(chat_model, write_tickets, tmp_path, capsys):
     command = ["train", write_tickets(), "--model", chat_model, "--dry-run", "--epochs", "8", "--run-dir"]
     assert main([*command, str(tmp_path / "a")]) == 0
