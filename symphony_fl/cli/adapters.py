@@ -373,9 +373,9 @@ def export(
 
 def _announce_model(run: FinishedRun, agent: int) -> None:
     """Print an agent's base model if others of the run may differ."""
-    if run.recipe.cohorts.models and len(run.agents) > 1:
+    if run.recipe.cohorts.models:
         model = run.select_recipe(run.agents[agent]).model.name
-        print_note(f"agent {agent} has {model}; --agent selects another cohort")
+        print_note(f"using {model}" + "; --agent selects another cohort" * (len(run.agents) > 1))
 
 
 def _check_agent(folder: Path, number: int) -> None:

@@ -52,7 +52,8 @@ def list_privacy_warnings(result: Mapping[str, Any]) -> list[str]:
     """Return the warnings about a spent budget and a leak."""
     lines = []
     if agents := result.get("privacy", {}).get("exhausted"):
-        lines.append(f"agent {', '.join(map(str, agents))} ran out of privacy budget, and then only received")
+        who = "this device" if "member" in result else f"agent {', '.join(map(str, agents))}"
+        lines.append(f"{who} ran out of privacy budget, and then only received")
     if result.get("audit", {}).get("p_value", 1.0) < SIGNIFICANCE:
         fix = "lower" if "privacy" in result else "set"
         lines.append(f"the audit found a leak: an agent's adapter reveals another's rows; {fix} --epsilon")

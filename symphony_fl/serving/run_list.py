@@ -54,6 +54,7 @@ def summarize_run(folder: Path) -> RunSummary:
     model, skills = "", ()
     with suppress(LookupError, TypeError):
         model, skills = str(recipe["model"]["name"]), tuple(map(str, recipe["tasks"]["skills"]))  # type: ignore[assignment]
+        model += "".join(f",{one['name']}" for one in recipe.get("cohorts", {"models": []})["models"])
     measure = "accuracy" if result.get("has_answers", True) else "reward"
     before, after = (result.get(f"{measure}_{moment}") for moment in ("before", "after"))
     return RunSummary(

@@ -151,5 +151,5 @@ def describe_privacy(recipe: Recipe, *, on_devices: bool) -> list[str]:
     if on_devices:
         lines.append("note: each device needs --test; if it has more rows than this file, set privacy.units")
     if options.units < FEW_UNITS:
-        lines.append(f"warning: with under {FEW_UNITS} units per agent, the noise will hide most of the task")
+        lines.append(f"warning: with under {FEW_UNITS} units per agent, the noise may hide much of the task")
     return lines

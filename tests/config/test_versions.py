@@ -22,7 +22,7 @@ STORED = Path(__file__).parent / "stored"
 RELEASED = json.loads((STORED / "options_v1.json").read_text())
 # Options of sections and components that are newer than version 1, as first released. Append only.
 NEWER_SECTIONS: dict[str, str] = {
-    "PrivacyOptions": "",
+    **dict.fromkeys(("PrivacyOptions", "CohortOptions", "CohortModel"), ""),
     "AutonomousOptions": "name open_ended seconds max_wait peer_timeout window max_backlog",
     "TreeOptions": "name fan_in eta decay",
     "GroundedOptions": (

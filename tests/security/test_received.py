@@ -143,7 +143,7 @@ def test_a_text_is_bounded_and_every_field_there_once() -> None:
     )
     endless = text.replace('"temperature": 1.0', '"temperature": 1e400')
     assert endless != text and "learner.temperature = inf: must be finite" in _refusal(endless)
-    for name in WHOLE.keys() - {"version", "privacy"}:  # earlier releases have no such keys
+    for name in WHOLE.keys() - {"version", "privacy", "cohorts"}:  # earlier releases have no such keys
         assert f"{name}: missing" in _refusal(json.dumps({k: v for k, v in WHOLE.items() if k != name}))
 
 

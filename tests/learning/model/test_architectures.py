@@ -105,6 +105,7 @@ def test_bases_of_a_transposed_weight_match_the_layers_linear_map() -> None:
         ("qwen2", "nonsense"),
     ],
 )
+@pytest.mark.filterwarnings("ignore:Model has `tie_word_embeddings")  # PEFT objects before we do
 def test_untrainable_targets_are_rejected_by_name(architecture: str, target: str, kind: str) -> None:
     for targets in ((target,), ("c_proj" if architecture == "gpt2" else "q_proj", target)):
         with pytest.raises(ModelError, match=rf"^adapter.targets = .*{target}: must be linear") as caught:

@@ -63,7 +63,9 @@ UNKNOWN = {
     "attention dropout 0.1": lambda: _configured(attention_dropout=0.1),
     "has a bias": lambda: _configured(attention_bias=True),
     "a linear layer has a bias": lambda: _configured(mlp_bias=True),
-    "gradient checkpointing": lambda: _changed(lambda model: model.gradient_checkpointing_enable()),
+    "gradient checkpointing": lambda: _changed(
+        lambda model: getattr(model, "activation_checkpointing_enable", model.gradient_checkpointing_enable)()
+    ),
     "torch.bfloat16 on cpu": lambda: _changed(lambda model: model.to(torch.bfloat16)),
     "is trained": lambda: _changed(lambda model: model.model.norm.requires_grad_(True)),
     "has hooks": lambda: _changed(

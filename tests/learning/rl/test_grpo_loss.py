@@ -162,7 +162,7 @@ def test_the_ratio_is_clipped_only_pessimistically() -> None:
     logprobs = torch.tensor([[-1.0], [-1.0]], requires_grad=True)
     old = torch.tensor([[-1.0 + LN2], [-1.0 - LN2]])  # ratio 1/2 with A = 1; ratio 2 with A = -1
     loss = grpo_loss(logprobs, old, torch.tensor([1.0, -1.0]), torch.ones(2, 1), max_tokens=1)
-    assert float(loss) == pytest.approx((-0.5 + 2.0) / 2)
+    assert loss.item() == pytest.approx((-0.5 + 2.0) / 2)
     loss.backward()
     torch.testing.assert_close(logprobs.grad, torch.tensor([[-0.25], [1.0]]))
 
