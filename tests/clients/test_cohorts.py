@@ -104,6 +104,7 @@ def test_weak_agents_learn_only_from_public_solutions(job, start, public):
     sent = b"".join(data for round in range(1, 9) for data in play_round(agents, round))
     assert agents[0].adapter_digest() == agents[2].adapter_digest()
     assert (agents[0].evaluate(8).averaged["accuracy"] > 0.5) == public
+    assert "supervised/loss" not in agents[0].state.reports[8]["metrics"]
     assert (b"music" in sent) == public and b"play" not in sent
     assert ("the cohorts learn apart" in "".join(lines)) != public
 

@@ -345,12 +345,12 @@ def test_a_reset_text_beyond_the_context_costs_only_its_own_row(model, tmp_path)
 def test_a_spreadsheet_reaches_reset_whatever_its_case_and_a_bad_cell_names_its_row(model, tmp_path):
     env = f"{Path(__file__).parents[2]}/scripts/convert_assistant.py:APPS"
     text = "Prompt,Environment,Name,Stars\n" + "".join(f"Rate {n},Books,00{n},{n or ''}\n" for n in range(40))
-    (file := tmp_path / "rows.csv").write_text(text + "Play,music,x,\n")
+    (file := tmp_path / "rows.csv").write_text(text + "Play,music,x,\nRate,BOOKS,y,1\n")
     recipe = plan_episodes(model, [str(file)], env=env)
     skill = build_row_skill(recipe, recipe.tasks.rows[0])
     episodes = start(recipe, [skill.get_task(0), skill.get_task(7)])
     assert [(one.instance._name, one.instance._stars) for one in episodes] == [("000", None), ("007", 7)]
-    assert skill.kinds == ("Books", "music")
+    assert skill.kinds == ("Books", "music") and skill.get_task(41).difficulty == 1
     for row, message in (("Rate,books,x,many", "'many' as 'stars'"), ("Total,,,", "must be one of music")):
         file.write_text(text + row)
         with pytest.raises(sf.RecipeError, match=rf"rows.csv, \w+ 42: .*{message}"):

@@ -187,7 +187,10 @@ class GRPO:
             meter.metrics["solutions/taught"] = meter.metrics.get("solutions/taught", 0.0) + len(better)
         if targets := targets + better:
             supervision = self.supervision or Supervision(self.sampler, 0, SOLUTION_WEIGHT)
-            losses = partial(supervision.compute_losses, self.gradient, targets, meter)
+            # Solutions are selected for being hard, so their loss must not look like divergence.
+            losses = partial(
+                supervision.compute_losses, self.gradient, targets, meter if self.supervision else Meter()
+            )
         rates = dict(zip(tasks, scores_NG.mean(dim=1).tolist(), strict=True))
         proposed = [one for draft in drafts for one in (draft(rates) if callable(draft) else [draft])]
         self.gradient.update([scored, *proposed], int(seeds[1]), meter, extra_losses=losses)

@@ -133,7 +133,7 @@ class EnvironmentSkill(PromptAnswer):
         return super().verify(task, self.extract_reply(completion)[0])
 
     def break_down(self, task: Task, completion: str, score: float) -> dict[str, float]:
-        kind = name_kind(_list_columns(task.example))
+        kind = match_name(name_kind(_list_columns(task.example)), self.kinds)
         return {kind: score} if kind in self.kinds and len(self.kinds) > 1 else {}
 
     def inspect_answers(self, answers: Sequence[tuple[Task, str, float]]) -> dict[str, float]:
@@ -219,7 +219,7 @@ def _list_columns(example: Example | None) -> dict[str, Any]:
 def _assign_levels(rows: RowSet, kinds: tuple[str, ...]) -> np.ndarray:
     """Return each row's level, from 1: the position of its kind, or one more for any other kind."""
     levels = {kind: level for level, kind in enumerate(kinds, start=1)}
-    return np.array([levels.get(kind, len(kinds) + 1) for kind in list_kinds(rows)])
+    return np.array([levels.get(match_name(kind, levels), len(kinds) + 1) for kind in list_kinds(rows)])
 
 
 def _list_kind_columns(rows: RowSet) -> list[str]:

@@ -15,7 +15,7 @@ from symphony_fl.config.learning import GRPOOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
 from symphony_fl.config.rows import RowsOptions
-from symphony_fl.data.names import list_names
+from symphony_fl.data.names import list_names, normalize_name
 from symphony_fl.errors import printable
 from symphony_fl.learning.environments.episode import Limits, Transcript, start_episodes
 from symphony_fl.learning.skills.answers import infer_metric
@@ -249,4 +249,5 @@ ENVIRONMENTS = Environments()
 def _choose_kinds(sets: Sequence[RowSet]) -> list[str]:
     """Return the kinds of task in the rows; none if they are too many to be kinds, or only one."""
     kinds = Counter(kind for rows in sets for kind in list_kinds(rows) if kind)
-    return sorted(kinds) if 1 < len(kinds) <= MAX_KINDS else []
+    spellings = {normalize_name(kind): kind for kind, _ in reversed(kinds.most_common())}
+    return sorted(spellings.values()) if 1 < len(spellings) <= MAX_KINDS else []
