@@ -126,6 +126,11 @@ def _explain_status(status: str, details: str, log: Path, before: int) -> tuple[
     """
     if status == COMPLETED:
         return status, ""
+    if details.startswith("No heartbeat"):
+        return status, (
+            f"{last_error(log, before)}; Flower lost the run's heartbeat, as when the machine sleeps; "
+            "`symphony resume` continues it"
+        )
     return status, details if details.startswith(ENDED) else last_error(log, before)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from symphony_fl.launch.failure_causes import cause, said
+from symphony_fl.launch.flower import _explain_status
 
 NO_ROOM = """\
 \x1b[92mINFO \x1b[0m:      greeting 3 node(s)
@@ -132,3 +133,9 @@ def test_the_apps_message_is_extracted_from_rays_traceback() -> None:
     assert said(ray + "'>") == said(ray + "\n'>") == "no disk"
     assert said("MemoryError: too little") == "MemoryError: too little"
     assert said("") == ""
+
+
+def test_a_lost_heartbeat_names_the_fix(tmp_path):
+    (log := tmp_path / "flower.log").write_text("INFO : round 5")
+    _, reason = _explain_status("finished:failed", "No heartbeat received from the task", log, 0)
+    assert "machine sleeps" in reason and "symphony resume" in reason
