@@ -201,9 +201,14 @@ def _show_task(recipe: Recipe) -> None:
         _say(f"{topic:<10} {text}")
 
 
+def _allows_model(device: Device, recipe: Recipe) -> bool:
+    """Return whether the owner has named the recipe's model, or none."""
+    return not device.models or bool({shared_task.name_model(recipe), recipe.model.name} & set(device.models))
+
+
 def _check_model(device: Device, recipe: Recipe) -> None:
-    """Raise RecipeError unless the owner's `--model`, if any, names a cohort's model, and that fits in memory."""
-    if device.models and not {shared_task.name_model(recipe), recipe.model.name} & set(device.models):
+    """Raise RecipeError unless the owner allows a cohort's model, and that fits in memory."""
+    if not _allows_model(device, recipe):
         raise RecipeError(f"--model {device.models[0]}: the run trains {recipe.base_models}")
     check_budget(recipe, recipe.learner.max_new_tokens + 1, resolve_resources(recipe))
 
@@ -211,7 +216,7 @@ def _check_model(device: Device, recipe: Recipe) -> None:
 def _allow_task(device: Device, recipe: Recipe) -> Device:
     """Return the device with the task's model allowed. Raises unless the task uses only the owner's other files."""
     model, skill = shared_task.name_model(recipe), recipe.tasks.rows[0].name
-    if device.models and not {model, recipe.model.name} & set(device.models):
+    if not _allows_model(device, recipe):
         raise EdgeError(f"--model {device.models[0]}: the run trains {model}")
     if unknown := device.bindings.names - {skill}:
         raise EdgeError(f"{min(unknown)}=: the task is named {skill!r}; give the file without a name")
