@@ -131,7 +131,9 @@ def describe_privacy(recipe: Recipe, *, on_devices: bool) -> list[str]:
     """Return the plan's lines on the guarantee and its limits, or on the lack of one."""
     options, rows = recipe.privacy, recipe.tasks.rows[0]
     if rows.cells == "invented":
-        return [f"{'privacy':<10} training uses made-up cells, so peers can learn only the schema"]
+        return [
+            f"{'privacy':<10} training uses made-up cells, so peers can learn only the schema and any --questions"
+        ]
     if not options.epsilon:
         exposure = "the data"
         if not (get_source(rows).is_generated or rows.generated_tasks or recipe.open_ended):

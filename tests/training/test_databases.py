@@ -247,7 +247,7 @@ def test_train_eval_chat_ask_and_export(chat_model, shop, tmp_path, capsys, monk
 
 @pytest.mark.integration
 def test_no_name_or_cell_leaves_a_device(chat_model, shop, tmp_path, play_on_devices):
-    overrides = [*QUICK, f"tracking.uri={empty_store(tmp_path)}"]
+    overrides = [*QUICK, "tasks.rows.cells=real", f"tracking.uri={empty_store(tmp_path)}"]
     recipe = plan_training(TrainRequest([shop], chat_model, 2, overrides=overrides, on_devices=True), print)
     questions = [f"shop={write_questions(tmp_path / 'zorvath.jsonl', list_age_questions(60))}"]
     files = [write_shop(tmp_path / f"zorvath{number}.db") for number in range(2)]

@@ -206,5 +206,13 @@ def test_invented_cells_give_the_same_tasks_whatever_the_real_ones(plan, tmp_pat
     assert drawn[0] == drawn[1] and all(skill.verify(task, task.answer) == 1 for task in drawn[1][:5])
     assert set(skill.generator.schema.links) == set(skill.schema.links) and len(skill.generator.shapes) == 8
     assert skill.run_answer("SELECT DISTINCT city FROM customers").rows == [("Hidden",)]
-    with pytest.raises(sf.RecipeError, match="real questions name real cells"):
-        plan(other, "tasks.rows.cells=invented", questions=str(DATA / "shop_questions.csv"))
+
+
+def test_devices_invent_cells_and_still_take_an_owners_questions(chat_model):
+    file, questions = str(DATA / "shop.sqlite"), str(DATA / "shop_questions.csv")
+    recipe = plan_for_devices(chat_model, file, "tasks.held_out=2")
+    rows = recipe.tasks.rows[0].model_copy(update={"source": file, "questions": questions})
+    skill = build_row_skill(recipe, rows)
+    assert skill.invents_cells
+    for task in (skill.get_task(0), skill.generate(np.random.default_rng(0), 1)):
+        assert skill.verify(task, task.answer) == 1

@@ -275,7 +275,7 @@ class DatabaseSkill(PromptAnswer):
         """Return a task's database, question and expected query or result."""
         is_generated = task.difficulty != OWNER_LEVEL
         if task.example is None:
-            schema = self.generator.schema if self.invents_cells else self.schema
+            schema = self.generator.schema if self.invents_cells and is_generated else self.schema
             return Expected(schema, self.extract_input(task.prompt), task.answer, is_generated=is_generated)
         row = task.example.columns
         with self._naming_errors():

@@ -97,7 +97,8 @@ class Databases(Source):
                 raise LocalRecipeError(str(error)) from None
 
     def infer_tasks(self, plan: PlanContext) -> Values:
-        return {"rows": [{"max_new_tokens": QUERY_TOKENS} | plan.given]}
+        cells = "invented" if plan.on_devices else "real"
+        return {"rows": [{"max_new_tokens": QUERY_TOKENS, "cells": cells} | plan.given]}
 
     def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
         from symphony_fl.training.scaling import count_parameters
@@ -121,11 +122,6 @@ class Databases(Source):
             "grammar",
             rows.candidates,
             "its queries leave out the joins; set tasks.rows.candidates=8, or tasks.rows.grammar=templates",
-        )
-        yield (
-            "cells",
-            not rows.questions,
-            "real questions name real cells; remove --questions, or use real cells",
         )
         are_known = len(set(rows.shapes) & set(SHAPES)) == len(rows.shapes)
         yield "shapes", are_known, f"must be distinct names among {', '.join(SHAPES)}"
