@@ -328,7 +328,8 @@ class Roster:
         if not 0 <= member.cohort < self._models:
             return f"agent {member.agent}: has model {member.cohort}, but the run has {self._models}"
         # With several models, a joiner's start is known only from the cohort that it chose.
-        alike = (one.agent for one in self.members() if self._models > 1 and one.cohort == member.cohort)
+        others = self.members() if self._models > 1 else ()
+        alike = (one.agent for one in others if one.cohort == member.cohort)
         start = self._starts.get(member.agent, self._starts.get(next(alike, -1), member.start))
         for component, actual, expected in (
             ("base model", member.base, self._bases.get(member.cohort, member.base)),

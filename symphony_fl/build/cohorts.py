@@ -40,8 +40,6 @@ def choose_cohort(recipe: Recipe, agent: int, check: Callable[[Recipe], object])
             return candidate
         except RecipeError as error:
             errors.append(error)
-    if len(errors) == 1:
-        raise errors[0]
     public = (error.public for error in errors)
     raise LocalRecipeError(*(". ".join(dict.fromkeys(texts)) for texts in (map(str, errors), public)))
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from statistics import fmean
 from typing import Any
@@ -25,15 +24,7 @@ def summarize_cohorts(history: History, agents: Mapping[str, Sequence[int]]) -> 
         for moment, round in (("before", 0), ("after", last)):
             events = [event for event in history.events("evaluate", round) if event.agent in members]
             cohorts[model][moment] = fmean(one.metrics["accuracy/mean"] for one in events) if events else None
-    counts: Counter[str] = Counter()
-    for event in history:
-        counts.update(
-            {
-                name.removeprefix(SOLUTIONS): int(n)
-                for name, n in event.metrics.items()
-                if name.startswith(SOLUTIONS)
-            }
-        )
+    counts = history.sum_by_prefix(SOLUTIONS)
     return {key: dict(value) for key, value in (("cohorts", cohorts), ("solutions", counts)) if value}
 
 

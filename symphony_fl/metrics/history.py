@@ -151,13 +151,13 @@ class History:
 
     def refused(self) -> dict[str, int]:
         """Return the number of rejected envelopes by reason, over all agents and rounds."""
-        return self._sum_by_prefix("refused/")
+        return self.sum_by_prefix("refused/")
 
     def fallback(self) -> dict[str, int]:
         """Return the number of direct deliveries that fell back to the mailbox, by reason, over the whole run."""
-        return self._sum_by_prefix("fallback/")
+        return self.sum_by_prefix("fallback/")
 
-    def _sum_by_prefix(self, prefix: str) -> dict[str, int]:
+    def sum_by_prefix(self, prefix: str) -> dict[str, int]:
         """Sum the metrics with this prefix over all agents and rounds, by the rest of their names."""
         sums: dict[str, int] = defaultdict(int)
         for kind in ("train", "evaluate", "bytes"):  # the server's own counts are recorded with the bytes
