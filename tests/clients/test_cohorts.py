@@ -22,6 +22,7 @@ from symphony_fl.config.bindings import Bindings
 from symphony_fl.config.recipe import RecipeError, recipe_from_json
 from symphony_fl.config.resources import Resources
 from symphony_fl.edge.bindings import parse_bindings
+from symphony_fl.examples import DATA
 from symphony_fl.exchange.messages.task_message import SharedTask, is_task_message, seal_task_message
 from symphony_fl.identity.proof_of_possession import new_nonce
 from symphony_fl.learning.skills import get_skill
@@ -146,6 +147,27 @@ def test_a_dishonest_peer_teaches_nothing(job, start):
     }
     assert [entry["text"] for entry in weak.home.load().tasks] == ["music"]
     assert "failed the receiver's judge" in describe_regressions({"solutions": counts})[0]
+
+
+def test_a_received_query_is_judged_in_the_sandbox(job, start, tmp_path):
+    database = shutil.copy(DATA / "shop.sqlite", tmp_path / "shop.sqlite")
+    questions = "".join(f"Count {n}?,SELECT COUNT(*) FROM customers\n" for n in range(30))
+    (tmp_path / "asked.csv").write_text(f"question,sql\n{questions}")
+    rows = {"public": True, "questions": str(tmp_path / "asked.csv")}
+    weak, peer, _ = start(plan_training(replace(job, data=[str(database)], rows=rows, overrides=()), print))
+    skill = get_skill("shop")
+    row = hash_prompt(skill.get_task(int(skill.own_rows[0])).prompt)
+    queries = ["DELETE FROM customers", "SELECT COUNT(*) FROM products", "select count(1) from customers"]
+    tasks = [SharedTask("shop", 0, query, 1.0, 1, row) for query in queries]
+    weak.merge({"1/1/0": seal_task_message(weak.exchange.session.run, peer.key, 1, tasks)}, {})
+    assert weak.metrics["solutions/wrong"] == 2 and [one["text"] for one in weak.state.tasks] == queries[2:]
+    assert database.read_bytes() == (DATA / "shop.sqlite").read_bytes()
+
+
+@pytest.mark.slow
+def test_solutions_cross_without_common_rounds(job, tmp_path):
+    result = sf.run(plan(job, "strategy=async_gossip", "rounds=4"), in_process=True, folder=tmp_path / "run")
+    assert result.figures["solutions"]["taught"] and not result.figures["refused"]
 
 
 def test_the_mean_does_not_hide_a_worse_cohort():
