@@ -1,64 +1,109 @@
-"""Write the databases and questions of the WikiSQL job in docs/databases.md to the working directory.
+"""Write the databases and questions of the scorecard's `wikisql` job to the working directory.
 
     python scripts/convert_wikisql.py FOLDER
 
-FOLDER holds `train.jsonl`, `dev.jsonl` and `test.jsonl` with the fields table, question, sql and result (Zhong et al.
-2017, BSD-3), and `tables.jsonl` with table, columns, types and rows (Chen et al. 2020; cells from Wikipedia, CC BY-SA).
+FOLDER holds `wikisql.json.bz2` of jkkummerfeld/text2sql-data (Zhong et al. 2017, BSD-3; Finegan-Dollak et al. 2018) and
+`all_csv/` of wenhuchen/Table-Fact-Checking (Chen et al. 2020; cells from Wikipedia, CC BY-SA).
 
-    wiki_0.sqlite ... wiki_3.sqlite    disjoint quarters of the training tables; wiki.sqlite: all of them
-    results.jsonl                      the training questions with their results, without SQL
+    wiki_0.sqlite ... wiki_3.sqlite    disjoint quarters of the training tables
     dev.jsonl, test.jsonl              questions with their SQL, about dev.sqlite and test.sqlite
+
+A question is kept if its table has its columns, it holds all its values, and its conditions select a row. The result is
+easier than the official split. Splits share no Wikipedia page, and the training tables no header with the others.
 """
 
 from __future__ import annotations
 
 import argparse
+import bz2
 import json
+import random
+import re
 import sqlite3
+import zlib
+from collections import defaultdict
 from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-AGENTS = 4
-Row = dict[str, Any]
+AGENTS, TRAINING_TABLES, QUESTIONS = 4, 2800, 300
+_QUERY = re.compile(r"SELECT (?:(\w+) )?TABLEalias0\.(\S+)_FIELD FROM TABLE AS TABLEalias0 WHERE (.+) ;")
+_CONDITION = re.compile(r'TABLEalias0\.(\S+)_FIELD ([=<>]) "?(var\d+)"?')
+_NUMBER = re.compile(r"-?\d+(\.\d+)?")
+
+Table = list[list[str]]  # the header, then the rows
 
 
-def read_rows(file: Path) -> list[Row]:
-    """Read a JSONL file."""
-    return list(map(json.loads, file.read_text(encoding="utf-8").splitlines()))
+def name_column(header: str) -> str:
+    """Return a header in snake case."""
+    return "_".join(re.findall(r"[a-z0-9]+", header.lower()))
 
 
-def write_database(file: Path, tables: dict[str, Row]) -> None:
+def read_tables(folder: Path) -> dict[str, Table]:
+    """Read by id the tables whose columns have distinct names."""
+    tables = {}
+    for file in sorted(folder.iterdir()):
+        header, *rows = (line.split("#") for line in file.read_text(encoding="utf-8").strip().split("\n"))
+        names = list(map(name_column, header))
+        if {len(set(names) - {""}), *map(len, rows)} == {len(names)}:
+            tables[file.name.partition(".")[0]] = [names, *rows]
+    return tables
+
+
+def add_table(database: sqlite3.Connection, name: str, table: Table) -> None:
+    """Create a table, with numeric columns where all cells are numbers."""
+    columns = [
+        f'"{header}" {"NUMERIC" if all(map(_NUMBER.fullmatch, cells)) else "TEXT"}'
+        for header, *cells in zip(*table, strict=True)
+    ]
+    database.execute(f"CREATE TABLE {name} ({', '.join(columns)})")
+    database.executemany(f"INSERT INTO {name} VALUES ({', '.join('?' * len(columns))})", table[1:])
+
+
+def write_database(file: Path, tables: dict[str, Table]) -> None:
     """Write tables, given by name, to a new file."""
     file.unlink(missing_ok=True)
     with closing(sqlite3.connect(file)) as database, database:
         for name, table in tables.items():
-            pairs = zip(table["columns"], table["types"], strict=True)
-            columns = [f'"{column}" {"NUMERIC" if kind == "number" else "TEXT"}' for column, kind in pairs]
-            database.execute(f"CREATE TABLE {name} ({', '.join(columns)})")
-            database.executemany(
-                f"INSERT INTO {name} VALUES ({', '.join('?' * len(columns))})", table["rows"]
+            add_table(database, name, table)
+
+
+def convert_query(template: str, sentence: dict[str, Any], name: str, table: Table) -> str:
+    """Return a sentence's query on the table `name`, or "" if a filter drops it."""
+    if not (match := _QUERY.fullmatch(template)) or (selected := name_column(match[2])) not in table[0]:
+        return ""
+    filters = []
+    for condition in map(_CONDITION.fullmatch, match[3].split(" AND ")):
+        if not condition:
+            return ""
+        column, operator, value = name_column(condition[1]), condition[2], sentence["variables"][condition[3]]
+        if column not in table[0] or value.lower() not in sentence["original"].lower():
+            return ""
+        literal = value if _NUMBER.fullmatch(value) else "'" + value.lower().replace("'", "''") + "'"
+        filters.append(f'"{column}" {operator} {literal}')
+    rest = f"FROM {name} WHERE {' AND '.join(filters)}"
+    with closing(sqlite3.connect(":memory:")) as database:
+        add_table(database, name, table)
+        if not database.execute(f"SELECT 1 {rest}").fetchone():
+            return ""
+    return f'SELECT {match[1]}("{selected}") {rest}' if match[1] else f'SELECT "{selected}" {rest}'
+
+
+def write_questions(split: str, entries: list[dict[str, Any]], tables: dict[str, Table]) -> None:
+    """Write a seeded sample of the questions about `tables`, and its database."""
+    names, rows = {key: f"t{index}" for index, key in enumerate(tables)}, []
+    for template, sentence in ((entry["sql"][0], one) for entry in entries for one in entry["sentences"]):
+        question, key = sentence["original"], sentence["table-id"]
+        if key in tables and (sql := convert_query(template, sentence, names[key], tables[key])):
+            rows.append(
+                {"question": question, "table": names[key], "sql": sql, "database": f"{split}.sqlite"}
             )
-
-
-def convert_split(split: str, questions: list[Row], tables: dict[str, Row]) -> None:
-    """Write a split's databases and questions. Tables are named t0, t1 and so on."""
-    names = {key: f"t{index}" for index, key in enumerate(sorted({row["table"] for row in questions}))}
-    named = [(name, tables[key]) for key, name in names.items()]
-    rows = [{"question": row["question"], "table": names[row["table"]]} for row in questions]
-    if split == "train":
-        write_database(Path("wiki.sqlite"), dict(named))
-        for agent in range(AGENTS):
-            write_database(Path(f"wiki_{agent}.sqlite"), dict(named[agent::AGENTS]))
-        for row, source in zip(rows, questions, strict=True):
-            row["result"] = source["result"]
-    else:
-        write_database(Path(f"{split}.sqlite"), dict(named))
-        for row, source in zip(rows, questions, strict=True):
-            sql = source["sql"].replace(" FROM t ", f" FROM {row['table']} ", 1)
-            row |= {"sql": sql, "database": f"{split}.sqlite"}
-    file = Path("results.jsonl" if split == "train" else f"{split}.jsonl")
-    file.write_text("".join(f"{json.dumps(row)}\n" for row in rows), encoding="utf-8")
+    rows = random.Random(0).sample(rows, min(QUESTIONS, len(rows)))
+    used = {row["table"] for row in rows}
+    write_database(
+        Path(f"{split}.sqlite"), {name: tables[key] for key, name in names.items() if name in used}
+    )
+    Path(f"{split}.jsonl").write_text("".join(f"{json.dumps(row)}\n" for row in rows), encoding="utf-8")
 
 
 def main() -> None:
@@ -68,11 +113,20 @@ def main() -> None:
     )
     parser.add_argument("folder", type=Path, metavar="FOLDER")
     folder = parser.parse_args().folder
-    if folder.resolve() == Path.cwd():
-        parser.error("run this in another folder, because it writes dev.jsonl and test.jsonl")
-    tables = {table["table"]: table for table in read_rows(folder / "tables.jsonl")}
-    for split in ("train", "dev", "test"):
-        convert_split(split, read_rows(folder / f"{split}.jsonl"), tables)
+    entries = json.loads(bz2.decompress((folder / "wikisql.json.bz2").read_bytes()))
+    splits: dict[str, dict[str, Table]] = defaultdict(dict)
+    for key, table in read_tables(folder / "all_csv").items():
+        page = zlib.crc32(key.split("-")[1].encode())
+        splits[{0: "test", 1: "dev"}.get(page % 10, "train")][key] = table
+    pool = list(splits["train"].values())
+    training = random.Random(0).sample(pool, min(TRAINING_TABLES, len(pool)))
+    named = [(f"t{index}", table) for index, table in enumerate(training)]
+    for agent in range(AGENTS):
+        write_database(Path(f"wiki_{agent}.sqlite"), dict(named[agent::AGENTS]))
+    headers = {tuple(table[0]) for table in training}
+    for split in ("dev", "test"):
+        unseen = {key: table for key, table in splits[split].items() if tuple(table[0]) not in headers}
+        write_questions(split, entries, unseen)
 
 
 if __name__ == "__main__":
