@@ -26,7 +26,7 @@ def describe_difference(scores: Scores, others: Scores) -> str:
     differences = 100 * np.mean([scores[seed] - others[seed] for seed in seeds], axis=0)
     margin = 1.96 * differences.std(ddof=1) / len(differences) ** 0.5
     each = ", ".join(f"{100 * np.mean(scores[seed] - others[seed]):+.1f}" for seed in seeds)
-    return f"{differences.mean():+.1f} ± {margin:.1f} (by seed: {each})"
+    return f"{differences.mean():+.1f} ± {margin:.1f}" + (f" (by seed: {each})" if len(seeds) > 1 else "")
 
 
 def print_table(arms: Mapping[str, Scores], reference: str) -> None:

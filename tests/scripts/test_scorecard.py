@@ -1,41 +1,68 @@
 """The scorecard describes today's defaults."""
 
+import bz2
 import json
+import sqlite3
+from contextlib import closing
+from functools import partial
 
 import pytest
 from chat_models import save_chat_model
 
-from scripts import scorecard
+from scripts.measure import ROOT
+from scripts.scorecard.alternatives import answer_untrained, tag_linearly
+from scripts.scorecard.jobs import JOBS
+from scripts.scorecard.page import draw_figure, render_page
+from scripts.scorecard.records import DEFAULTS, read_records
+from scripts.scorecard.runs import prepare_job, run_alternative, select_settings
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.versions import fill_added_options
 from symphony_fl.examples import DATA
 from symphony_fl.training.plan import TrainRequest, plan_training
 
-RECORDS = scorecard.read_records()
+RECORDS = read_records(ROOT / "docs")
 
 
 def write_assistant(folder):
     rows = [{"prompt": f"Play {n}", "environment": "music", "name": str(n)} for n in range(80)]
     (folder / "rows.jsonl").write_text("\n".join(map(json.dumps, rows)))
-    return folder / "rows.jsonl", {"env": f"{scorecard.ROOT}/scripts/convert_assistant.py:APPS"}
+    return folder / "rows.jsonl", {"env": f"{ROOT}/scripts/convert_assistant.py:APPS"}
 
 
-def write_labels(folder):
+def write_labels(folder, count=7):
     (folder / "rows.csv").write_text(
-        "text,label\n" + "".join(f"note {n},{'abcdefg'[n % 7]}\n" for n in range(2000))
+        "text,label\n" + "".join(f"note {n},kind_{n % count}\n" for n in range(2000))
     )
     return folder / "rows.csv", {}
 
 
+def write_slots(folder):
+    rows = [
+        {"prompt": f"{verb} {n} now", "answer": json.dumps({"intent": verb, "slots": {slot: str(n)}})}
+        for n in range(500)
+        for verb, slot in (("call", "number"), ("play", "track"))
+    ]
+    (folder / "rows.jsonl").write_text("\n".join(map(json.dumps, rows)))
+    return folder / "rows.jsonl", {}
+
+
+def write_facts(folder):
+    (folder / "rows.csv").write_text("prompt,fact\n" + "".join(f"Who is {n}?,man {n}\n" for n in range(900)))
+    return folder / "rows.csv", {"rewards": [f"{ROOT}/scripts/convert_jobs.py:state_fact"]}
+
+
 STAND_INS = {
+    "banking77": partial(write_labels, count=77),
+    "slurp": write_slots,
+    "reading": write_facts,
     "assistant": write_assistant,
-    "spider": lambda folder: (DATA / "shop.sqlite", {}),
+    **dict.fromkeys(("spider", "wikisql"), lambda folder: (DATA / "shop.sqlite", {})),
     **dict.fromkeys(("snips", "private", "private-grpo", "cohorts"), write_labels),
 }
 FITTED = {  # to the machine and the data
     "private": ("supervised", "max_new_tokens"),
     "private-grpo": ("prompts", "learning_rate", "max_new_tokens"),
-    **dict.fromkeys(("snips", "cohorts"), ("max_new_tokens",)),
+    **dict.fromkeys(("snips", "banking77", "slurp", "reading", "cohorts"), ("max_new_tokens",)),
 }
 
 
@@ -44,20 +71,18 @@ def test_the_recorded_settings_are_the_planned_ones(job, tmp_path):
     """If this fails, delete the job's records and run it again."""
     file, rows = STAND_INS[job](tmp_path)
     model = save_chat_model(tmp_path / "model", "smollm2")
-    request = TrainRequest(
-        [str(file)], model, rows=rows, overrides=["tasks.held_out=4", *scorecard.JOBS[job].options]
-    )
-    planned = scorecard.select_settings(plan_training(request, lambda line: None))
+    request = TrainRequest([str(file)], model, rows=rows, overrides=["tasks.held_out=4", *JOBS[job].options])
+    planned = select_settings(plan_training(request, lambda line: None))
     fill_added_options(Recipe, planned)
-    for record in scorecard.read_records():
-        if (record["job"], record["arm"]) == (job, scorecard.DEFAULTS):
+    for record in RECORDS:
+        if (record["job"], record["arm"]) == (job, DEFAULTS):
             fill_added_options(Recipe, record["settings"])
             planned["learner"] |= {key: record["settings"]["learner"][key] for key in FITTED.get(job, ())}
             assert record["settings"] == planned
 
 
 def test_the_page_shows_the_records():
-    assert scorecard.PAGE.read_text(encoding="utf-8") == scorecard.render_page(RECORDS)
+    assert (ROOT / "docs/scorecard.md").read_text(encoding="utf-8") == render_page(RECORDS)
 
 
 def test_a_control_is_compared_with_the_defaults():
@@ -70,9 +95,11 @@ def test_a_control_is_compared_with_the_defaults():
         "bytes": 2e6,
         "before": ["0000"],
     }
-    page = scorecard.render_page(
-        [run | {"arm": "defaults", "after": ["1110"]}, run | {"arm": "isolated", "after": ["1000", "0100"]}]
-    )
+    arms = {"defaults": ["1110"], "isolated": ["1000", "0100"], "alternative": ["10"]}
+    records = [run | {"arm": arm, "after": after} for arm, after in arms.items()]
+    page = render_page(records)
+    assert "| 2 | | 0.500 (0.09 to 0.91) | -50.0" in page  # on the first two rows
+    assert [line.get_xdata()[0] for line in draw_figure(records).axes[0].lines] == [0, 0.75, 0.5]
     assert (
         "| 4 | 0.000 | 0.750 (0.30 to 0.95) | +75.0 ± 49.0" in page
         and "| 0.250 (0.05 to 0.70) | -50.0" in page
@@ -83,7 +110,7 @@ def test_spider_is_read_as_published(tmp_path):
     rows = [{"db_id": name, "question": "How many?", "query": "SELECT 1"} for name in ("pets_1", "car_1")]
     (tmp_path / "spider").mkdir()
     (tmp_path / "spider/dev.json").write_text(json.dumps(rows))
-    arguments = scorecard.prepare_spider(tmp_path, tmp_path)
+    arguments = prepare_job("spider", tmp_path, tmp_path)
     (row,) = map(json.loads, arguments["test"].read_text().splitlines())
     assert (
         row["database"] == str(arguments["data"][2]) == str(tmp_path / "spider/database/pets_1/pets_1.sqlite")
@@ -96,5 +123,49 @@ def test_the_alternative_is_scored_on_the_test_rows(tmp_path):
     (folder / "test.csv").write_text(
         "text,category\nmy card,card\nthe fee,fee\nnew card,card\nlow fee,card\n"
     )
-    record = scorecard.run_alternative("banking77", tmp_path, tmp_path / "work")
-    assert scorecard.describe_alternative("banking77", [record]).startswith("0.750, a linear classifier")
+    record = run_alternative("banking77", tmp_path, tmp_path / "work")
+    assert record["after"] == ["1110"]
+
+
+def test_the_tagger_needs_the_intent_and_the_slots(tmp_path):
+    answers = [("call", {"number": "901"}), ("play", {"number": "901"}), ("call", {})]
+    rows = [
+        {"prompt": "call 901 now", "answer": json.dumps({"intent": intent, "slots": slots})}
+        for intent, slots in answers
+    ]
+    (test := tmp_path / "test.jsonl").write_text("\n".join(map(json.dumps, rows)))
+    assert tag_linearly({"data": write_slots(tmp_path)[0], "test": test}) == {"after": ["100"]}
+
+
+def test_an_untrained_model_is_scored_in_the_order_of_the_test_file(tmp_path):
+    (tmp_path / "judge.py").write_text(
+        "def score(fact, **kwargs):\n    return [float(one == 'easy') for one in fact]\n"
+    )
+    (test := tmp_path / "test.csv").write_text("prompt,fact\nA?,easy\nLonger?,hard\nC?,easy\nD?,easy\n")
+    arguments = {"data": write_facts(tmp_path)[0], "test": test, "reward": [f"{tmp_path}/judge.py:score"]}
+    assert answer_untrained(save_chat_model(tmp_path / "model", "smollm2"), arguments) == {"after": ["1011"]}
+
+
+def test_missing_data_is_named(tmp_path):
+    with pytest.raises(SystemExit, match=r"xquad-en: no such folder.*xquad\.en\.json"):
+        prepare_job("reading", tmp_path, tmp_path)
+
+
+def test_wikisql_is_read_as_published(tmp_path):
+    (tables := tmp_path / "wikisql/all_csv").mkdir(parents=True)
+    sentences = []
+    for page in range(40):
+        (tables / f"1-{page}-1.html.csv").write_text(
+            f"club#top score#c{page}\no'hara#9#x\no'hara#10#x\nb#11#x\n"
+        )
+        for question, value in (("Best of O'Hara?", "O'Hara"), ("Best of Z?", "Z"), ("Who won?", "B")):
+            sentences.append({"original": question, "table-id": f"1-{page}-1", "variables": {"var0": value}})
+    sql = 'SELECT MAX TABLEalias0.TOP_SCORE_FIELD FROM TABLE AS TABLEalias0 WHERE TABLEalias0.CLUB_FIELD = "var0" ;'
+    entries = json.dumps([{"sql": [sql], "sentences": sentences}])
+    (tables.parent / "wikisql.json.bz2").write_bytes(bz2.compress(entries.encode()))
+    test = prepare_job("wikisql", tmp_path, tmp_path / "work")["test"]
+    rows = list(map(json.loads, test.read_text().splitlines()))
+    with closing(sqlite3.connect(test.with_name("test.sqlite"))) as database:
+        assert {(row["question"], *database.execute(row["sql"]).fetchone()) for row in rows} == {
+            ("Best of O'Hara?", 10)
+        }

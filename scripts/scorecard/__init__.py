@@ -1,0 +1,8 @@
+"""Real jobs on the defaults of `symphony train`, and docs/scorecard.md.
+
+jobs.py            the jobs, their data and their controls
+alternatives.py    methods that a user could choose instead
+runs.py            one run, as a record
+records.py         stored records and their scores
+page.py            the table and the figure
+"""

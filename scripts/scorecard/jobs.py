@@ -1,0 +1,160 @@
+"""The jobs of the scorecard, their data and their controls."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from scripts.measure import ROOT
+from scripts.scorecard.alternatives import answer_untrained, classify_linearly, tag_linearly
+from scripts.scorecard.records import Record
+
+MODEL, LARGER, LARGEST = (f"HuggingFaceTB/SmolLM2-{size}-Instruct" for size in ("135M", "360M", "1.7B"))
+SPIDER_DATABASES = ("concert_singer", "dog_kennels", "pets_1", "tvshow")
+DATASETS = {  # by folder
+    "snips": "the 2017-06-custom-intent-engines folder of sonos/nlu-benchmark (Coucke et al., 2018)",
+    "banking77": "train.csv and test.csv of PolyAI-LDN/task-specific-datasets (Casanueva et al., 2020)",
+    "slurp": "devel.jsonl, for training, and test.jsonl of pswietojanski/slurp (Bastianelli et al., 2020)",
+    "xquad-en": "xquad.en.json of google-deepmind/xquad (Artetxe et al., 2020)",
+    "wikisql": "wikisql.json.bz2 of jkkummerfeld/text2sql-data (Zhong et al., 2017; Finegan-Dollak et al., 2018), "
+    "and all_csv/ of wenhuchen/Table-Fact-Checking (Chen et al., 2020)",
+    "spider": "dev.json and database/ of Spider 1.0 (Yu et al., 2018)",
+}
+
+
+@dataclass(frozen=True)
+class Job:
+    """A task, the function that writes its files and returns the arguments of `sf.train`, and its controls."""
+
+    title: str
+    dataset: str
+    prepare: Callable[[Path, Path], dict[str, Any]]
+    arms: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    options: tuple[str, ...] = ()  # that define the job
+    alternative: tuple[str, Callable[[dict[str, Any]], Record]] = ("linear classifier", classify_linearly)
+
+
+def prepare_assistant(data: Path, work: Path) -> dict[str, Any]:
+    """Convert SNIPS to requests for four apps."""
+    script = ROOT / "scripts/convert_assistant.py"
+    subprocess.run([sys.executable, script, data], cwd=work, check=True)
+    files = [work / f"assistant_{agent}.jsonl" for agent in range(4)]
+    return {"data": files, "test": work / "assistant_test.jsonl", "env": f"{script}:APPS"}
+
+
+def prepare_snips(data: Path, work: Path) -> dict[str, Any]:
+    """Convert SNIPS to texts and intents."""
+    subprocess.run([sys.executable, ROOT / "scripts/convert_snips.py", data], cwd=work, check=True)
+    return {"data": work / "snips.csv", "test": work / "snips_test.csv"}
+
+
+def prepare_cohorts(data: Path, work: Path) -> dict[str, Any]:
+    """Give SNIPS as public rows to two small agents and a larger one."""
+    return prepare_snips(data, work) | {"model": "", "models": [MODEL, LARGER], "public": True, "agents": 3}
+
+
+def prepare_banking(data: Path, work: Path) -> dict[str, Any]:
+    """Name the files of banking77."""
+    return {"data": data / "train.csv", "test": data / "test.csv"}
+
+
+def prepare_converted(job: str, data: Path, work: Path, reward: str = "") -> dict[str, Any]:
+    """Write the rows of a job of `convert_jobs.py`, which also holds the `reward` function."""
+    script = ROOT / "scripts/convert_jobs.py"
+    subprocess.run([sys.executable, script, job, data], cwd=work, check=True)
+    rewards = [f"{script}:{reward}"] if reward else []
+    return {"data": work / f"{job}.jsonl", "test": work / f"{job}_test.jsonl", "reward": rewards}
+
+
+def prepare_wikisql(data: Path, work: Path) -> dict[str, Any]:
+    """Write four databases of unrelated tables, and questions about other tables."""
+    subprocess.run([sys.executable, ROOT / "scripts/convert_wikisql.py", data], cwd=work, check=True)
+    return {"data": [work / f"wiki_{agent}.sqlite" for agent in range(4)], "test": work / "test.jsonl"}
+
+
+def prepare_spider(data: Path, work: Path) -> dict[str, Any]:
+    """Select the four databases and their questions, from Spider as published or from `test.jsonl` and `databases/`."""
+    if (test := data / "test.jsonl").is_file():
+        return {"data": [data / "databases" / f"{name}.sqlite" for name in SPIDER_DATABASES], "test": test}
+    files = {name: data / "database" / name / f"{name}.sqlite" for name in SPIDER_DATABASES}
+    rows = [
+        {"question": row["question"], "sql": row["query"], "database": str(files[row["db_id"]])}
+        for row in json.loads((data / "dev.json").read_bytes())
+        if row["db_id"] in files
+    ]
+    (test := work / "spider.jsonl").write_text(
+        "".join(f"{json.dumps(row)}\n" for row in rows), encoding="utf-8"
+    )
+    return {"data": list(files.values()), "test": test}
+
+
+UNTRAINED = "untrained 1.7B model", partial(answer_untrained, LARGEST)
+ALONE = "agents=2", "cohorts.models=[]", "tasks.rows.public=false"
+JOBS = {
+    "snips": Job(
+        "Seven labels",
+        "snips",
+        prepare_snips,
+        {
+            "FedAvg in bfloat16": ("strategy=fedavg", "strategy.dtype=bfloat16"),
+            "GRPO at 1% of its weight": ("learner.supervised_weight=100",),  # Adam cancels the scale
+        },
+    ),
+    "banking77": Job("77 labels", "banking77", prepare_banking),
+    "slurp": Job(
+        "Sentences to JSON",
+        "slurp",
+        partial(prepare_converted, "slurp"),
+        alternative=("linear tagger", tag_linearly),
+    ),
+    "reading": Job(
+        "Facts, by a reward",
+        "xquad-en",
+        partial(prepare_converted, "reading", reward="state_fact"),
+        alternative=UNTRAINED,
+    ),
+    "wikisql": Job("Questions about one table", "wikisql", prepare_wikisql, alternative=UNTRAINED),
+    "spider": Job("Questions about several tables", "spider", prepare_spider, alternative=UNTRAINED),
+    "assistant": Job(
+        "Requests that need two tools",
+        "snips",
+        prepare_assistant,
+        {"isolated": ("strategy=isolated",), "local reward": ("reward=local",)},
+        alternative=UNTRAINED,
+    ),
+    "private": Job(
+        "Seven labels at ε = 8",
+        "snips",
+        prepare_snips,
+        {
+            "epsilon 3": ("privacy.epsilon=3",),
+            "skewed labels": ("tasks.rows.partition=dirichlet",),
+            "isolated": ("strategy=isolated",),
+            "plain start": ("privacy.whiten=0", "privacy.warm_start=0"),
+        },
+        ("privacy.epsilon=8",),
+    ),
+    "private-grpo": Job(
+        "Seven labels by GRPO at ε = 8",
+        "snips",
+        prepare_snips,
+        {},
+        ("privacy.epsilon=8", "learner.supervised=0"),
+    ),
+    "cohorts": Job(
+        "Seven labels by GRPO, two agents with a 360M peer",
+        "snips",
+        prepare_cohorts,
+        {
+            "no solutions": ("cohorts.share=0",),
+            "no peer, equal compute": (*ALONE, "rounds=16", "tasks.patience=0"),
+        },
+        ("learner.supervised=0", "rounds=10"),
+    ),
+}

@@ -1,0 +1,126 @@
+"""The scorecard as a Markdown table and as a figure."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from statistics import fmean
+
+import numpy as np
+from matplotlib.figure import Figure
+
+from scripts.measure.paired import describe_difference
+from scripts.scorecard.jobs import DATASETS, JOBS
+from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, Record, read_records, read_scores, select_runs
+from symphony_fl.identity.endorsements import wilson_interval
+from symphony_fl.storage.folders import made
+
+_PAGE = """\
+<!-- Written by scripts/scorecard; do not edit. -->
+
+# Scorecard
+
+Unless its title says otherwise, each job trains four agents of SmolLM2-135M-Instruct through Flower on the defaults of
+`symphony train`, on AMD EPYC cores. Scores are the share of test rows with the full score, with 95% intervals over the
+rows. The difference, in points, is to the start, or for a control or an alternative to the defaults. Jobs with tools or
+ε begin after a supervised warm start on made-up rows. Linear models get all training rows, pooled and without privacy.
+
+| Job | Rows | Before | After | Difference | Seed: minutes on cores | MB sent per agent | Commit |
+|---|---|---|---|---|---|---|---|
+{rows}
+
+## Reproduce a row
+
+<!-- not run: needs the data and takes up to an hour per run -->
+```bash
+python -m scripts.scorecard DATA spider --seed 1 --to build/mine    # one job, with its controls
+make scorecard DATA=DATA    # all runs without a record, into this page
+```
+
+A default run fills its time limit, so give it the listed number of cores, as with `taskset -c 0`. `DATA` holds:
+
+{datasets}
+"""
+
+
+def average_scores(runs: list[Record], moment: str) -> float:
+    """Return the share of solved rows, over all seeds."""
+    return fmean(one.mean() for one in read_scores(runs, moment).values())
+
+
+def render_row(label: str, runs: list[Record], defaults: list[Record]) -> str:
+    """Return the table's line for the runs of one arm."""
+    arm, rows, mean = runs[0]["arm"], len(runs[0]["after"][0]), average_scores(runs, "after")
+    after = "{:.3f} ({:.2f} to {:.2f})".format(mean, *wilson_interval(mean, rows))
+    scores, others = (
+        read_scores(runs, "after"),
+        read_scores(defaults, "before" if arm == DEFAULTS else "after"),
+    )
+    if arm == ALTERNATIVE:  # it has no seed, and may cover only the first rows
+        others = {seed: values[:rows] for seed, values in others.items()}
+        difference = describe_difference(dict.fromkeys(others, scores[0]), others)
+        return f"| {label} | {rows} | | {after} | {difference} | | | |"
+    before, difference = f"{average_scores(runs, 'before'):.3f}", describe_difference(scores, others)
+    for key in runs[0].get("details", ()):
+        first, last = np.mean([one["details"][key] for one in runs], axis=0)
+        name = key.removeprefix("accuracy_field/").removesuffix("/held_out")
+        before, after = f"{before}; {name} {first:.2f}", f"{after}; {name} {last:.2f}"
+    if "larger" in runs[0]:
+        after += f"; the peer {average_scores(runs, 'larger'):.3f}"
+        if arm != DEFAULTS:
+            peer = describe_difference(read_scores(runs, "larger"), read_scores(defaults, "larger"))
+            difference += f"; the peer {peer}"
+    minutes = ", ".join(f"{one['seed']}: {one['minutes']:.0f} on {one['cores']}" for one in runs)
+    megabytes = fmean(one["bytes"] for one in runs) / 1e6
+    commits = ", ".join(dict.fromkeys(one["commit"] for one in runs))
+    return (
+        f"| {label} | {rows} | {before} | {after} | {difference} | {minutes} | {megabytes:.1f} | {commits} |"
+    )
+
+
+def render_page(records: list[Record]) -> str:
+    """Return the Markdown page of the jobs whose defaults have a record."""
+    rows = []
+    for name, job in JOBS.items():
+        labels = {
+            DEFAULTS: f"**{job.title}** (`{name}`)",
+            **{arm: f"control: {arm}" for arm in job.arms},
+            ALTERNATIVE: f"alternative: {job.alternative[0]}",
+        }
+        defaults = select_runs(records, name, DEFAULTS)
+        for arm, label in labels.items():
+            if defaults and (runs := select_runs(records, name, arm)):
+                rows.append(render_row(label, runs, defaults))
+    datasets = [f"- `{folder}/`: {text}" for folder, text in DATASETS.items()]
+    return _PAGE.format(rows="\n".join(rows), datasets="\n".join(datasets))
+
+
+def draw_figure(records: list[Record]) -> Figure:
+    """Plot each job's score before and after training, and that of its alternative."""
+    names = [name for name in JOBS if select_runs(records, name, DEFAULTS)]
+    figure = Figure(figsize=(9, 1.1 + 0.33 * len(names)), layout="constrained")
+    axes = figure.subplots()
+    for index, name in enumerate(names):
+        runs = select_runs(records, name, DEFAULTS)
+        before, after = average_scores(runs, "before"), average_scores(runs, "after")
+        axes.hlines(index, before, after, color="0.8")
+        axes.hlines(index, *wilson_interval(after, len(runs[0]["after"][0])), color="C0", linewidth=2.5)
+        axes.plot(before, index, "o", color="0.6", label="before", clip_on=False)
+        axes.plot(after, index, "o", color="C0", label="after, with 95% interval")
+        if others := select_runs(records, name, ALTERNATIVE):
+            axes.plot(
+                average_scores(others, "after"), index, "x", color="C3", label="alternative", clip_on=False
+            )
+            axes.text(1.02, index, JOBS[name].alternative[0], color="C3", va="center", fontsize="small")
+    axes.set_yticks(range(len(names)), [JOBS[name].title for name in names])
+    axes.set(xlim=(0, 1), ylim=(len(names) - 0.4, -0.6), xlabel="Share of test rows solved")
+    axes.spines[["top", "right"]].set_visible(False)
+    handles = {str(line.get_label()): line for line in axes.lines}
+    figure.legend(handles.values(), handles.keys(), loc="outside upper right", ncols=3, frameon=False)
+    return figure
+
+
+def write_page(folder: Path) -> None:
+    """Write the page and the figure of a folder's records."""
+    records = read_records(folder)
+    (folder / "scorecard.md").write_text(render_page(records), encoding="utf-8")
+    draw_figure(records).savefig(made(folder / "images") / "scorecard.png", dpi=110)

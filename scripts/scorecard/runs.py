@@ -1,0 +1,108 @@
+"""One run of a job or of its alternative, as a record."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import symphony_fl as sf
+from scripts.measure import ROOT
+from scripts.scorecard.jobs import DATASETS, JOBS, MODEL
+from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, Record, select_runs
+from symphony_fl.config.options import Recipe
+from symphony_fl.learning.model.free_memory import count_cores
+from symphony_fl.metrics.history import History
+from symphony_fl.storage.folders import made
+from symphony_fl.storage.versions import read_result
+
+_SECTIONS = {"adapter", "learner", "exchange", "topology", "curriculum", "selfplay", "reward"}
+_ROW_SETTINGS = {
+    "grammar",
+    "candidates",
+    "linking",
+    "warm_start",
+    "max_turns",
+    "turn_tokens",
+    "observation_tokens",
+}
+
+
+def select_settings(recipe: Recipe) -> dict[str, Any]:
+    """Return the settings of a recipe that determine its learning."""
+    rows = recipe.tasks.rows[0].model_dump(include=_ROW_SETTINGS)
+    privacy = (
+        {"privacy": recipe.privacy.model_dump(exclude={"units", "noise"})} if recipe.privacy.epsilon else {}
+    )
+    return recipe.model_dump(include=_SECTIONS, mode="json") | {"rows": rows} | privacy
+
+
+def name_commit() -> str:
+    """Return the checkout's commit, marked if anything but the docs has changed; outside git, the version."""
+    commit, changes = (
+        subprocess.run(["git", *words], cwd=ROOT, capture_output=True, text=True).stdout.strip()
+        for words in (["describe", "--always"], ["diff", "--name-only", "HEAD", "--", ":!docs"])
+    )
+    return commit + "-dirty" * bool(changes) or sf.__version__
+
+
+def prepare_job(name: str, data: Path, work: Path) -> dict[str, Any]:
+    """Write a job's files, and return its arguments of `sf.train`."""
+    job = JOBS[name]
+    if not (folder := data / job.dataset).is_dir():
+        sys.exit(f"{folder}: no such folder; the job {name} needs {DATASETS[job.dataset]} there")
+    return {"model": MODEL} | job.prepare(folder, made(work / name))
+
+
+def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: list[Record]) -> Record:
+    """Train or resume one run through Flower, and return its record. A control gets the defaults' rounds and batch."""
+    folder, job = work / name / f"{arm}-{seed}".replace(" ", "-"), JOBS[name]
+    earlier = 0.0
+    if not (folder / "recipe.json").exists():
+        overrides = list(job.options)
+        if arm != DEFAULTS:
+            first = next(iter(select_runs(records, name, DEFAULTS)), None)
+            if first is None:
+                sys.exit(f"{name}: run the arm {DEFAULTS!r} before {arm!r}")
+            overrides += [f"rounds={first['rounds']}", *job.arms[arm]]
+            if "privacy" in first["settings"]:  # its batch fills the time
+                overrides.append(f"learner.supervised={first['settings']['learner']['supervised']}")
+        sf.train(overrides=overrides, seed=seed, folder=folder, **prepare_job(name, data, work))
+    elif not (folder / "result.json").exists() or read_result(folder)["status"] != "completed":
+        if not (folder / "result.json").exists() and (history := folder / "history.jsonl").exists():
+            earlier = (
+                history.stat().st_mtime - (folder / "recipe.yaml").stat().st_mtime
+            )  # a killed run's seconds
+        sf.resume(folder)
+    result, recipe = read_result(folder), sf.load_recipe(str(folder / "recipe.json"))
+    events = sorted(
+        History(folder / "history.jsonl").events("evaluate"), key=lambda one: (one.round, one.agent)
+    )
+    larger = [one.solved for one in events if recipe.select_cohort(one.agent).cohort][-1:]
+    events = [one for one in events if not recipe.select_cohort(one.agent).cohort]
+    return {
+        "job": name,
+        "arm": arm,
+        "seed": seed,
+        "commit": name_commit(),
+        "rounds": recipe.rounds,
+        "minutes": round((earlier + result["seconds"]) / 60, 1),
+        "cores": count_cores(),
+        "bytes": round(result["bytes_sent_per_agent"]),
+        "settings": select_settings(recipe),
+        "details": {
+            key: [round(one.metrics.get(key, 0.0), 3) for one in (events[0], events[-1])]
+            for key in events[-1].metrics
+            if key.startswith(("accuracy_field/", "reward/held_out"))
+        },
+        # One digit per test row, for each distinct adapter.
+        "before": list({one.adapter: one.solved for one in events if one.round == 0}.values()),
+        "after": list({one.adapter: one.solved for one in events if one.round == events[-1].round}.values()),
+    } | ({"larger": larger} if larger else {})
+
+
+def run_alternative(name: str, data: Path, work: Path) -> Record:
+    """Return the record of a job's alternative."""
+    results = JOBS[name].alternative[1](prepare_job(name, data, work))
+    return {"job": name, "arm": ALTERNATIVE, "seed": 0} | results
