@@ -32,7 +32,7 @@ from symphony_fl.build.samplers import name_reward_cells
 from symphony_fl.exchange.messages.task_message import SharedTask, TaskMessage, fitting, seal_task_message
 from symphony_fl.learning.prompts.markers import encode_completions
 from symphony_fl.learning.report import Attempt
-from symphony_fl.learning.rl.rewards import score_completions, take_reward_metrics
+from symphony_fl.learning.rl.rewards import take_reward_metrics
 from symphony_fl.learning.rl.shared_reward import SharedReward
 from symphony_fl.learning.rl.solutions import Solution
 from symphony_fl.learning.skills import Task, get_skill
@@ -132,7 +132,7 @@ class SolutionSharing(TaskSharing):
         if not shared.text.strip() or len(ids) >= self._agent.recipe.learner.max_new_tokens:
             return "unfit"
         try:
-            score = float(score_completions([task], [shared.text], [ids])[1][0])
+            score = _judge_solution(task, shared.text, ids)
         except Exception:  # a peer's text must not end the round through the owner's reward code
             getLogger("flwr").warning("the judge failed on a received solution", exc_info=True)
             return "wrong"
@@ -147,3 +147,12 @@ class SolutionSharing(TaskSharing):
         }
         state.tasks = [*state.tasks, entry][-INBOX:]
         return "accepted"
+
+
+def _judge_solution(task: Task, text: str, ids: list[int]) -> float:
+    """Return the verifier's score, since the reported accuracy also counts a query that is right by luck."""
+    skill = get_skill(task.skill)
+    assert isinstance(skill, PromptAnswer)
+    return float(
+        skill.score([task], [text], [ids])[1][0] if skill.metric == "reward" else skill.verify(task, text)
+    )

@@ -157,6 +157,7 @@ def test_a_received_query_is_judged_in_the_sandbox(job, start, tmp_path):
     weak, peer, _ = start(plan_training(replace(job, data=[str(database)], rows=rows, overrides=()), print))
     skill = get_skill("shop")
     row = hash_prompt(skill.get_task(int(skill.own_rows[0])).prompt)
+    # Both tables have the same number of rows.
     queries = ["DELETE FROM customers", "SELECT COUNT(*) FROM products", "select count(1) from customers"]
     tasks = [SharedTask("shop", 0, query, 1.0, 1, row) for query in queries]
     weak.merge({"1/1/0": seal_task_message(weak.exchange.session.run, peer.key, 1, tasks)}, {})
