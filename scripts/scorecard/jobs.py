@@ -153,7 +153,7 @@ JOBS = {
         prepare_cohorts,
         {
             "no solutions": ("cohorts.share=0",),
-            "no peer, equal compute": (*ALONE, "rounds=16", "tasks.patience=0"),
+            "no peer, 16 rounds": (*ALONE, "rounds=16", "tasks.patience=0"),
         },
         ("learner.supervised=0", "rounds=10"),
     ),
