@@ -8,7 +8,7 @@ from itertools import groupby
 from typing import Any
 
 import pandas as pd
-from sklearn.feature_extraction.text import TfidfVectorizer
+from sklearn.feature_extraction.text import CountVectorizer, TfidfVectorizer
 from sklearn.pipeline import Pipeline, make_pipeline
 from sklearn.svm import LinearSVC
 
@@ -37,9 +37,7 @@ def tag_linearly(arguments: dict[str, Any]) -> Record:
         names = {word.strip(","): name for name, value in answer["slots"].items() for word in value.split()}
         features += _describe_words(text, answer["intent"])
         tags += [names.get(word, "") for word in text.split()]
-    tagger = make_pipeline(
-        TfidfVectorizer(analyzer=list, use_idf=False, norm=None), LinearSVC(random_state=0)
-    )
+    tagger = make_pipeline(CountVectorizer(analyzer=list), LinearSVC(random_state=0))
     tagger.fit(features, tags)
     intents = _fit_classifier(train.prompt, [answer["intent"] for answer in taught]).predict(test.prompt)
     outcomes = []
