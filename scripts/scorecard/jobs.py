@@ -95,7 +95,7 @@ def prepare_spider(data: Path, work: Path) -> dict[str, Any]:
 
 
 UNTRAINED = "untrained 1.7B model", partial(answer_untrained, LARGEST)
-ALONE = "agents=2", "cohorts.models=[]", "tasks.rows.public=false"
+ALONE = "agents=2", "cohorts.models=[]", "tasks.rows.public=false", "rounds=22", "tasks.patience=0"
 JOBS = {
     "snips": Job(
         "Seven labels",
@@ -153,7 +153,8 @@ JOBS = {
         prepare_cohorts,
         {
             "no solutions": ("cohorts.share=0",),
-            "no peer, 16 rounds": (*ALONE, "rounds=16", "tasks.patience=0"),
+            "no peer, equal time": ALONE,
+            "no peer, equal time, rate 0.001": (*ALONE, "learner.learning_rate=0.001"),
         },
         ("learner.supervised=0", "rounds=10"),
     ),
