@@ -58,10 +58,42 @@ class GrowingKeyValues(KeyValues):
         if layer not in self._buffers or end > self._buffers[layer][0].shape[2]:
             spare = end - start + -end % CACHE_BLOCK
             self._buffers[layer] = [pad(cached, (0, 0, 0, spare)) for cached in self.layers[layer]]
-        all_keys, all_values = self._buffers[layer]
+        all_keys, all_values = (buffer[: len(keys)] for buffer in self._buffers[layer])
         all_keys[:, :, start:end], all_values[:, :, start:end] = keys, values
         self.layers[layer] = all_keys[:, :, :end], all_values[:, :, :end]
         return self.layers[layer]
+
+
+class ReorderingKeyValues(GrowingKeyValues):
+    """One layer's cache. On the CPU, it reorders rows in place and copies only the tokens in which they differ.
+
+    Beam search reorders rows at every step, and most of their tokens belong to a common prompt.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._writers = torch.zeros(0, 0, dtype=torch.long)  # [B, L]: the row that appended each token
+
+    def batch_select_indices(self, rows: torch.Tensor) -> None:
+        """Keep these rows, in this order; a row may occur several times."""
+        if not rows.is_cpu:  # a comparison would wait for the device
+            super().batch_select_indices(rows)
+            return
+        count, _, length, _ = self.layers[0][0].shape
+        buffers, known = self._buffers.get(0, []), self._writers.shape[1]
+        capacity = len(buffers[0]) if buffers else count
+        writers = pad(self._writers, (0, length - known, 0, capacity - len(self._writers)), value=-1)
+        writers[:count, known:] = torch.arange(count).unsqueeze(1)
+        if not buffers or len(rows) > capacity:
+            super().batch_select_indices(rows)
+            self._writers = writers[rows]
+            return
+        changed, tokens = (writers[rows] != writers[: len(rows)]).nonzero().T
+        for buffer in buffers:
+            buffer[changed, :, tokens] = buffer[rows[changed], :, tokens]
+        writers[: len(rows)] = writers[rows]
+        keys, values = (buffer[: len(rows), :, :length] for buffer in buffers)
+        self.layers, self._writers = [(keys, values)], writers
 
 
 class _Segment:

@@ -8,7 +8,7 @@ import torch
 from transformers import DynamicCache, DynamicLayer
 from transformers.cache_utils import DynamicSlidingWindowLayer
 
-from symphony_fl.learning.model.key_values import GrowingKeyValues
+from symphony_fl.learning.model.key_values import ReorderingKeyValues
 
 
 def can_fork_cache(model: Any) -> bool:
@@ -34,7 +34,7 @@ class GrowingLayer(DynamicLayer):
 
     def __init__(self) -> None:
         super().__init__()
-        self._storage = GrowingKeyValues()
+        self._storage = ReorderingKeyValues()
 
     def update(
         self, key_states: torch.Tensor, value_states: torch.Tensor, *args: Any, **kwargs: Any
