@@ -33,7 +33,7 @@ ARMS = {
     "main": "",
     "untrained": "",
     "without GRPO": "learner.supervised_weight=100",  # Adam cancels the scale, so GRPO keeps 1 % of its weight
-    "isolated": "strategy=isolated",
+    "isolated": "strategy=isolated tasks.validation=0",  # validation only compares the end with the start
     "local reward": "reward=local",
     "invented cells": "tasks.rows.cells=invented",
     "own writer": "tasks.rows.writer=self",
