@@ -28,7 +28,7 @@ from symphony_fl.launch.processes import can_fork
 from symphony_fl.launch.progress import Progress
 from symphony_fl.launch.ray_cluster import read_cluster_address
 from symphony_fl.learning.model.free_memory import count_cores, read_free_memory
-from symphony_fl.learning.model.hardware import is_cpu, probe_hardware
+from symphony_fl.learning.model.hardware import has_amx, is_cpu, probe_hardware
 from symphony_fl.learning.model.model_check import chosen_device
 
 _parallel_runs = 1
@@ -73,7 +73,7 @@ def report_resources(recipe: Recipe, resources: Resources, progress: Progress) -
         progress(f"warning: limits.memory = {limits.memory} exceeds the free memory per agent")
     if recipe.model.dtype == "bfloat16":
         for device in dict.fromkeys(resources.devices):
-            if is_cpu(device) or not probe_hardware().select(device)[0].bfloat16:
+            if not (has_amx() if is_cpu(device) else probe_hardware().select(device)[0].bfloat16):
                 progress(
                     f"warning: {device} may emulate model.dtype=bfloat16, which is many times slower than float32"
                 )

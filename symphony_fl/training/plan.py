@@ -49,7 +49,7 @@ from symphony_fl.training.length import (
     describe_length,
     has_enough_rounds,
 )
-from symphony_fl.training.precision import choose_precision, describe_device_memory
+from symphony_fl.training.precision import choose_cpu_precision, choose_precision, describe_device_memory
 from symphony_fl.training.privacy import choose_batch, choose_noise, choose_private_defaults, describe_privacy
 
 RECIPE_FILE = "recipe.yaml"
@@ -257,11 +257,13 @@ def _check_length(request: TrainRequest) -> None:
 def _fit_accelerator(
     request: TrainRequest, source: Source, plan: PlanContext, build: Callable[..., Recipe]
 ) -> tuple[Values, list[str]]:
-    """Return the precision and the batch size for this machine's accelerators, and notes on them."""
+    """Return the precision and the batch size for this machine's hardware, and notes on them."""
     expire_probe()
-    is_local = not request.on_devices and not read_cluster_address()
-    if not is_local or not (accelerators := select_accelerators(plan.recipe.model.device)):
+    if request.on_devices or read_cluster_address():
         return {}, []
+    if not (accelerators := select_accelerators(plan.recipe.model.device)):
+        precision, notes = choose_cpu_precision(plan.recipe, plan.keys)
+        return {"model": precision}, notes
     recipe = check_recipe(build())
     precision, notes = choose_precision(recipe, accelerators, plan.keys)
     values: Values = {"model": precision}

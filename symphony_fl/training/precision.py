@@ -6,7 +6,23 @@ from symphony_fl.build.model_size import estimate_needed_bytes, list_precisions,
 from symphony_fl.build.placement import place_workers
 from symphony_fl.build.preflight import measure_longest_sequence
 from symphony_fl.config.options import Recipe
-from symphony_fl.learning.model.hardware import Accelerator
+from symphony_fl.learning.model.hardware import Accelerator, has_amx
+from symphony_fl.training.scaling import count_parameters
+
+AMX_PARAMETERS = 1e9  # smaller models keep float32, which runs without the overhead of Transformers' modules
+
+
+def choose_cpu_precision(recipe: Recipe, keys: set[str]) -> tuple[dict[str, str], list[str]]:
+    """Return bfloat16, with a note, for a large model on a CPU with AMX, unless the user set a precision."""
+    if (
+        keys & {"model.dtype", "model.quantization"}
+        or not has_amx()
+        or count_parameters(recipe) <= AMX_PARAMETERS
+    ):
+        return {}, []
+    return {"dtype": "bfloat16"}, [
+        "this CPU has AMX, so the model runs in bfloat16; to use the run on other CPUs, set model.dtype=float32"
+    ]
 
 
 def choose_precision(

@@ -25,6 +25,7 @@ from symphony_fl.learning.model.hardware import Accelerator, Hardware
 from symphony_fl.learning.model.model_metadata import ModelMetadata
 from symphony_fl.training.doctor import REFERENCE_MODELS
 from symphony_fl.training.plan import TrainRequest, plan_training
+from symphony_fl.training.precision import choose_cpu_precision
 
 GIB = 2**30
 MODELS = {"1.1B": "TinyLlama-1.1B", "1.7B": "SmolLM2-1.7B", "7B": "Mistral-7B"}
@@ -87,7 +88,7 @@ def models(tmp_path_factory):
 
 
 @pytest.fixture
-def use_machine(monkeypatch):
+def use_machine(monkeypatch, tmp_path):
     def use(accelerators):
         monkeypatch.setattr(hardware, "_probed", (math.inf, Hardware(tuple(accelerators), "it has no other")))
 
@@ -95,6 +96,7 @@ def use_machine(monkeypatch):
         monkeypatch.setattr(module, "count_cores", lambda: 8)
         monkeypatch.setattr(module, "read_free_memory", lambda device="cpu": 11 * GIB)
     monkeypatch.setattr(local, "_resolved", {})
+    monkeypatch.setattr(hardware, "CPU_INFO", tmp_path / "cpuinfo")
     return use
 
 
@@ -242,3 +244,21 @@ def test_a_recipe_of_a_newer_gpu_warns_about_emulation(use_machine, accelerators
     recipe, lines = load_recipe("smoke", ["model.device=auto", "model.dtype=bfloat16"]), []
     launcher.report_resources(recipe, plan_resources(recipe, in_process=False), lines.append)
     assert "may emulate model.dtype=bfloat16" in lines[0]
+
+
+def test_a_large_model_runs_in_bfloat16_on_a_cpu_with_amx(use_machine, train):
+    use_machine([])
+    hardware.CPU_INFO.write_text("flags : avx2 avx512_bf16\n")
+    assert train("1.7B").model.dtype == "float32"
+    hardware.CPU_INFO.write_text("flags : avx2 amx_bf16 amx_tile\n")
+    lines = []
+    recipe = train("1.7B", report=lines.append)
+    launcher.report_resources(recipe, plan_resources(recipe, in_process=False), lines.append)
+    assert recipe.model.dtype == "bfloat16" and "has AMX" in str(lines) and "may emulate" not in str(lines)
+    for other in (
+        train("1.7B", "model.dtype=float32"),
+        train("1.7B", "model.quantization=nf4"),
+        train("1.7B", on_devices=True),
+    ):
+        assert other.model.dtype == "float32"
+    assert choose_cpu_precision(load_recipe("smoke"), set()) == ({}, [])

@@ -14,11 +14,13 @@ import time
 from contextlib import suppress
 from dataclasses import dataclass
 from importlib.metadata import version
+from pathlib import Path
 
 from symphony_fl.environment import PYTHON, build_child_environment
 
 PROBE_SECONDS = 180.0
 STALE_SECONDS = 60.0
+CPU_INFO = Path("/proc/cpuinfo")
 
 _probed: tuple[float, Hardware] | None = None
 
@@ -74,6 +76,13 @@ class Hardware:
 def is_cpu(device: str) -> bool:
     """Return whether a PyTorch device name denotes the CPU."""
     return device in ("cpu", "cpu:0")
+
+
+def has_amx() -> bool:
+    """Return whether the CPU has Intel's matrix units for bfloat16."""
+    with suppress(OSError):
+        return b"amx_bf16" in CPU_INFO.read_bytes().split()
+    return False
 
 
 def probe_hardware() -> Hardware:
