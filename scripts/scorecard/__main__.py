@@ -29,11 +29,14 @@ def main() -> None:
     parser.add_argument("--arm", nargs="+", help="by default all of a job's")
     parser.add_argument("--seed", nargs="+", type=int, help="by default one run per arm")
     parser.add_argument("--to", type=Path, default=ROOT / "docs", metavar="FOLDER", help="by default docs")
-    parser.add_argument("--work", type=Path, default=ROOT / "build/scorecard")
+    parser.add_argument("--work", type=Path, help="by default FOLDER/runs, or build/scorecard for docs")
     options = parser.parse_args()
     if unknown := set(options.jobs) - JOBS.keys():
         parser.error(f"no job {min(unknown)!r}; the jobs are {', '.join(JOBS)}")
-    data, work, folder = options.data.resolve(), options.work.resolve(), made(options.to.resolve())
+    data, folder = options.data.resolve(), made(options.to.resolve())
+    work = (
+        options.work or (ROOT / "build/scorecard" if folder == ROOT / "docs" else folder / "runs")
+    ).resolve()
     for name in options.jobs or JOBS:
         arms = [DEFAULTS, *JOBS[name].arms, ALTERNATIVE]
         if unknown := set(options.arm or ()) - set(arms):

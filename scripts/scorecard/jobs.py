@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any
+from zlib import crc32
 
 from scripts.measure import ROOT
 from scripts.scorecard.alternatives import answer_untrained, classify_linearly, tag_linearly
@@ -81,13 +82,17 @@ def prepare_wikisql(data: Path, work: Path) -> dict[str, Any]:
 def prepare_spider(data: Path, work: Path) -> dict[str, Any]:
     """Select the four databases and their questions, from Spider as published or from `test.jsonl` and `databases/`."""
     if (test := data / "test.jsonl").is_file():
-        return {"data": [data / "databases" / f"{name}.sqlite" for name in SPIDER_DATABASES], "test": test}
-    files = {name: data / "database" / name / f"{name}.sqlite" for name in SPIDER_DATABASES}
-    rows = [
-        {"question": row["question"], "sql": row["query"], "database": str(files[row["db_id"]])}
-        for row in json.loads((data / "dev.json").read_bytes())
-        if row["db_id"] in files
-    ]
+        files = {name: data / "databases" / f"{name}.sqlite" for name in SPIDER_DATABASES}
+        rows = list(map(json.loads, test.read_text(encoding="utf-8").splitlines()))
+        rows = [row | {"database": str(data / row["database"])} for row in rows]
+    else:
+        files = {name: data / "database" / name / f"{name}.sqlite" for name in SPIDER_DATABASES}
+        rows = [
+            {"question": row["question"], "sql": row["query"], "database": str(files[row["db_id"]])}
+            for row in json.loads((data / "dev.json").read_bytes())
+            if row["db_id"] in files
+        ]
+    rows.sort(key=lambda row: crc32(row["question"].strip().encode()))  # the first rows are then a sample
     (test := work / "spider.jsonl").write_text(
         "".join(f"{json.dumps(row)}\n" for row in rows), encoding="utf-8"
     )

@@ -20,8 +20,9 @@ _PAGE = """\
 # Scorecard
 
 Unless its title says otherwise, each job trains four agents of SmolLM2-135M-Instruct through Flower on the defaults of
-`symphony train`, on AMD EPYC cores. Scores are the share of test rows with the full score, with 95% intervals over the
-rows. The difference, in points, is to the start, or for a control or an alternative to the defaults. Jobs with tools or
+`symphony train`, on AMD EPYC or Intel Xeon cores. Scores are the share of test rows with the full score, with 95%
+intervals over the rows.
+The difference, in points, is to the start, or for a control or an alternative to the defaults. Jobs with tools or
 ε begin after a supervised warm start on made-up rows. Linear models get all training rows, pooled and without privacy.
 
 | Job | Rows | Before | After | Difference | Seed: minutes on cores | MB sent per agent | Commit |
@@ -82,7 +83,7 @@ def render_page(records: list[Record]) -> str:
     rows = []
     for name, job in JOBS.items():
         labels = {
-            DEFAULTS: f"**{job.title}** (`{name}`)",
+            DEFAULTS: f"**{job.title}** (`{'`, `'.join([name, *job.options])}`)",
             **{arm: f"control: {arm}" for arm in job.arms},
             ALTERNATIVE: f"alternative: {job.alternative[0]}",
         }
@@ -90,6 +91,8 @@ def render_page(records: list[Record]) -> str:
         for arm, label in labels.items():
             if defaults and (runs := select_runs(records, name, arm)):
                 rows.append(render_row(label, runs, defaults))
+            elif defaults:
+                rows.append(f"| {label} | | | not measured | | | | |")
     datasets = [f"- `{folder}/`: {text}" for folder, text in DATASETS.items()]
     return _PAGE.format(rows="\n".join(rows), datasets="\n".join(datasets))
 
