@@ -159,6 +159,7 @@ JOBS = {
         {
             "no solutions": ("cohorts.share=0",),
             "no peer, equal time": ALONE,
+            "rate 0.001": ("learner.learning_rate=0.001",),
             "no peer, equal time, rate 0.001": (*ALONE, "learner.learning_rate=0.001"),
         },
         ("learner.supervised=0", "rounds=10"),
