@@ -47,6 +47,11 @@ for layer in model.modules():  # a 4-bit checkpoint ignores the dtype above
         for weight in layer.parameters(recurse=False):
             weight.data = weight.data.to(torch.{{ dtype }})
 {% endif %}
+{% if quantized or is_4bit %}
+for layer in model.modules():  # on some CPUs, bitsandbytes would otherwise compute in bfloat16
+    if hasattr(layer, "support_avx512bf16_for_cpu"):
+        layer.support_avx512bf16_for_cpu = False
+{% endif %}
 
 # Greedy decoding, without the base model's sampling settings and penalties.
 ends = model.generation_config.eos_token_id
