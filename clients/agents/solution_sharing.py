@@ -129,7 +129,7 @@ class SolutionSharing(TaskSharing):
         if any((entry["skill"], entry["row"]) == (shared.skill, shared.row) for entry in state.tasks):
             return "duplicate"
         ids = encode_completions(self._agent.policy.base.tokenizer, [shared.text])[0]
-        if not shared.text.strip() or len(ids) >= self._agent.recipe.learner.max_new_tokens:
+        if not shared.text.strip() or len(ids) > self._agent.recipe.learner.max_new_tokens:
             return "unfit"
         try:
             score = _judge_solution(task, shared.text, ids)

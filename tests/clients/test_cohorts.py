@@ -25,6 +25,7 @@ from symphony_fl.edge.bindings import parse_bindings
 from symphony_fl.examples import DATA
 from symphony_fl.exchange.messages.task_message import SharedTask, is_task_message, seal_task_message
 from symphony_fl.identity.proof_of_possession import new_nonce
+from symphony_fl.learning.prompts.markers import encode_completions
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.datasets.row_sets import hash_prompt
 from symphony_fl.metrics.regressions import describe_regressions
@@ -147,6 +148,17 @@ def test_a_dishonest_peer_teaches_nothing(job, start):
     }
     assert [entry["text"] for entry in weak.home.load().tasks] == ["music"]
     assert "failed the receiver's judge" in describe_regressions({"solutions": counts})[0]
+
+
+def test_a_solution_may_fill_the_token_limit(job, start):
+    weak, peer, _ = start(plan(job))
+    skill, text = get_skill("notes"), "music"
+    task = next(one for one in skill.tasks if one.answer == text and not skill.is_held_out(one.prompt))
+    while len(encode_completions(weak.policy.base.tokenizer, [text])[0]) < weak.recipe.learner.max_new_tokens:
+        text += "."
+    tasks = [SharedTask("notes", 0, one, 1.0, 1, hash_prompt(task.prompt)) for one in (text + "?", text)]
+    weak.merge({"1/1/0": seal_task_message(weak.exchange.session.run, peer.key, 1, tasks)}, {})
+    assert [entry["text"] for entry in weak.home.load().tasks] == [text]
 
 
 def test_a_received_query_is_judged_in_the_sandbox(job, start, tmp_path):
