@@ -16,7 +16,7 @@ from scripts.measure import ROOT
 from scripts.scorecard.alternatives import answer_untrained, classify_linearly, tag_linearly
 from scripts.scorecard.records import Record
 
-MODEL, LARGER, LARGEST = (f"HuggingFaceTB/SmolLM2-{size}-Instruct" for size in ("135M", "360M", "1.7B"))
+MODEL, LARGER = (f"HuggingFaceTB/SmolLM2-{size}-Instruct" for size in ("135M", "1.7B"))
 SPIDER_DATABASES = ("concert_singer", "dog_kennels", "pets_1", "tvshow")
 DATASETS = {  # by folder
     "snips": "the 2017-06-custom-intent-engines folder of sonos/nlu-benchmark (Coucke et al., 2018)",
@@ -99,7 +99,7 @@ def prepare_spider(data: Path, work: Path) -> dict[str, Any]:
     return {"data": list(files.values()), "test": test}
 
 
-UNTRAINED = "untrained 1.7B model", partial(answer_untrained, LARGEST)
+UNTRAINED = "untrained 1.7B model", partial(answer_untrained, LARGER)
 ALONE = "agents=2", "cohorts.models=[]", "tasks.rows.public=false", "rounds=22", "tasks.patience=0"
 JOBS = {
     "snips": Job(
@@ -153,13 +153,12 @@ JOBS = {
         ("privacy.epsilon=8", "learner.supervised=0"),
     ),
     "cohorts": Job(
-        "Seven labels by GRPO, two agents with a 360M peer",
+        "Seven labels by GRPO, two agents with a 1.7B peer",
         "snips",
         prepare_cohorts,
         {
             "no solutions": ("cohorts.share=0",),
             "no peer, equal time": ALONE,
-            "rate 0.001": ("learner.learning_rate=0.001",),
             "no peer, equal time, rate 0.001": (*ALONE, "learner.learning_rate=0.001"),
         },
         ("learner.supervised=0", "rounds=10"),

@@ -24,6 +24,7 @@ Unless its title says otherwise, each job trains four agents of SmolLM2-135M-Ins
 intervals over the rows.
 The difference, in points, is to the start, or for a control or an alternative to the defaults. Jobs with tools or
 ε begin after a supervised warm start on made-up rows. Linear models get all training rows, pooled and without privacy.
+The 1.7B model runs in bfloat16.
 
 | Job | Rows | Before | After | Difference | Seed: minutes on cores | MB sent per agent | Commit |
 |---|---|---|---|---|---|---|---|
