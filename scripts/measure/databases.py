@@ -27,6 +27,7 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.skills.base import MIN_SUPPORT
 from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.sources.databases.answers import run_query
+from symphony_fl.storage.versions import read_result
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 ARMS = {
@@ -74,7 +75,7 @@ def measure(arm: str, overrides: list[str], folder: Path, options: argparse.Name
     if not (folder / "recipe.json").exists():
         settings = [*COMMON, *ARMS[arm].split(), *overrides, f"rounds={recipe.rounds}"]
         sf.train(files, options.model, settings, seed=options.seed, in_process=False, folder=folder)
-    elif not (folder / "result.json").exists():
+    elif not (folder / "result.json").exists() or read_result(folder)["status"] != "completed":
         sf.resume(folder)
     run, answers = FinishedRun(folder), {}
     for agent, database in zip(

@@ -163,6 +163,10 @@ class ModuleForward(BudgetedForward):
         with ExitStack() as hooks:
             for layer in self._layers if ids.shape[1] > 1 else self._layers[:1]:
                 hooks.enter_context(layer.register_forward_pre_hook(lambda *_: trim_heap()))
+            # For a slice of positions, PyTorch would copy a 16-bit output layer once per row.
+            hooks.enter_context(
+                self._head.register_forward_pre_hook(lambda _, inputs: inputs[0].contiguous())
+            )
             output = self._model(
                 input_ids=ids,
                 attention_mask=mask,
