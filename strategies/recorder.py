@@ -88,6 +88,7 @@ class Recorder:
         self._direct = direct
         self._mismatch_limit = mismatch_limit
         self.first_failure = ""  # the first failed agent and the reason
+        self._failed: set[int] = set()
         self._started = time.monotonic()
         self._bytes: dict[int, dict[str, float]] = defaultdict(lambda: defaultdict(float))
 
@@ -140,8 +141,7 @@ class Recorder:
         """
         if message.has_error():
             reason = printable(said(str(message.error.reason)))
-            log(WARNING, "agent %d failed in round %d: %s", agent, round, reason)
-            self.first_failure = self.first_failure or f"agent {agent}: {reason}"
+            self._report_failure(round, agent, reason)
             return None
         self.message(agent, message)
         try:
@@ -212,9 +212,15 @@ class Recorder:
 
     def refused(self, round: int, agent: int, error: MessageError) -> None:
         """Log and count a malformed message from an agent, without stopping the run."""
-        log(WARNING, "agent %d, round %d: report rejected: %s", agent, round, error)
-        self.first_failure = self.first_failure or f"agent {agent}: report rejected: {printable(str(error))}"
+        self._report_failure(round, agent, f"report rejected: {printable(str(error))}")
         self._bytes[agent]["refused/message"] += 1
+
+    def _report_failure(self, round: int, agent: int, reason: str) -> None:
+        """Log a failure. Each agent's first one also reaches the terminal."""
+        mark = "" if agent in self._failed else "symphony: warning: "
+        log(WARNING, "%sagent %d failed in round %d: %s", mark, agent, round, reason)
+        self._failed.add(agent)
+        self.first_failure = self.first_failure or f"agent {agent}: {reason}"
 
     def count_rejections(self, agent: int, metrics: Mapping[str, float]) -> None:
         """Add the `refused/` counts in `metrics` to the agent's counters, for a reply that is not itself recorded."""

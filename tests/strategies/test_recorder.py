@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from empty_store import empty_store
-from flwr.app import Message, MessageType, Metadata, RecordDict
+from flwr.app import Error, Message, MessageType, Metadata, RecordDict
 from flwr.app.message.message import make_message
 from mlflow import MlflowClient
 
@@ -16,6 +16,7 @@ from clients.protocol.messages import pack_report
 from strategies.recorder import Recorder
 from symphony_fl.build.tolerances import derive_mismatch_limit
 from symphony_fl.config.recipe import load_recipe
+from symphony_fl.launch.progress import no_steps, pass_on
 from symphony_fl.metrics.capabilities import capability_vectors
 from symphony_fl.metrics.history import History
 from symphony_fl.reports.plots import run_figures
@@ -144,6 +145,15 @@ def test_direct_mail_is_booked_on_its_edge_by_the_receivers_word(tmp_path: Path,
 def test_a_rejected_report_is_the_first_failure(books: Books, name: str, value: float) -> None:
     assert not books.recorder.report("evaluate", 0, 1, _reply(GOOD | {name: value}))
     assert name in books.recorder.first_failure
+
+
+def test_each_agents_first_failure_reaches_the_terminal(books, caplog):
+    failure, shown = make_message(_reply(GOOD).metadata, error=Error(2, "out of memory")), []
+    for round, agent in ((1, 0), (2, 0), (2, 1)):
+        books.recorder.report("train", round, agent, failure)
+    for line in caplog.messages:
+        pass_on(line, shown.append, no_steps)
+    assert shown == [f"warning: agent {n} failed in round {n + 1}: out of memory" for n in (0, 1)]
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ unlearn. An unknown name becomes the most similar one of the schema, and counts 
 
 from __future__ import annotations
 
+import logging
 from difflib import SequenceMatcher
 from functools import lru_cache
 from itertools import combinations, pairwise
@@ -39,6 +40,8 @@ _NUMERIC_USES = (
     exp.Sum,
     exp.Avg,
 )
+
+logging.getLogger("sqlglot").setLevel(logging.ERROR)  # it warns about candidates that the user never sees
 
 
 class Resolved(NamedTuple):

@@ -174,7 +174,7 @@ def test_kl_is_added_per_token() -> None:
     loss = grpo_loss(
         logprobs, old, advantages, mask, kl=0.1, ref_logprobs=reference, normalization="token", max_tokens=5
     )
-    assert float(loss - without) == pytest.approx(0.1 * (2 - LN2 - 1) / 3, rel=1e-4)
+    assert (loss - without).item() == pytest.approx(0.1 * (2 - LN2 - 1) / 3, rel=1e-4)
     with pytest.raises(ValueError, match="needs ref_logprobs"):
         grpo_loss(logprobs, old, advantages, mask, kl=0.1, max_tokens=5)
 
@@ -192,7 +192,7 @@ def test_masked_tokens_do_not_affect_the_loss(junk: float, normalization: str) -
     ]
     for loss in losses:
         loss.backward()
-    assert float(losses[0]) == float(losses[1])
+    assert losses[0].item() == losses[1].item()
     assert spoilt.grad is not None and logprobs.grad is not None and torch.equal(spoilt.grad, logprobs.grad)
 
 
