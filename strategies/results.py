@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+from collections import Counter
 from collections.abc import Mapping
 from logging import WARNING
 from pathlib import Path
@@ -65,6 +66,7 @@ def publish(
         **_compute_honest_accuracy(recipe, history),
         **_summarize_learning(recipe, history),
         **_summarize_rows(recipe, history),
+        **_count_missed_rounds(recipe, history),
         **summarize_privacy(history),
         **summarize_cohorts(history, _group_by_model(recipe, roster)),
         **(outcome or {}),
@@ -116,6 +118,16 @@ def _group_by_model(recipe: Recipe, roster: Roster) -> dict[str, list[int]]:
     for member in roster.members() if recipe.cohorts.models else ():
         agents.setdefault(recipe.select_cohort(member.cohort).model.name, []).append(member.agent)
     return agents
+
+
+def _count_missed_rounds(recipe: Recipe, history: History) -> dict[str, Any]:
+    """Return `missed_rounds` by agent, if all should train in every round and some did not."""
+    if recipe.asynchronous or recipe.autonomous or is_centralized(recipe):
+        return {}
+    last = max(history.rounds("train"), default=0)
+    trained = Counter(event.agent for event in history.events("train"))
+    missed = {str(agent): last - trained[agent] for agent in range(recipe.agents) if trained[agent] < last}
+    return {"missed_rounds": missed} if missed else {}
 
 
 def _count_samples(recipe: Recipe, history: History) -> int:

@@ -31,6 +31,11 @@ def describe_regressions(result: Mapping[str, Any]) -> list[str]:
         n for n, rows in paired.items() if rows["lost"] > rows["gained"] and rows["p_value"] < SIGNIFICANCE
     ]:
         lines.append(f"worse than at the start: agent {', '.join(worse)} solves fewer held-out tasks")
+    if missed := result.get("missed_rounds"):
+        lines.append(
+            f"agent {', '.join(missed)} reported no training in {'up to ' * (len(missed) > 1)}"
+            f"{max(missed.values())} of {result['rounds']} rounds; see the run's log"
+        )
     if result.get("best_rounds") == [0]:
         lines.append("training made validation worse, so the result is the initial adapter")
     if result.get("completions", {}).get("uncalled_tools"):

@@ -40,6 +40,7 @@ def test_hostile_envelopes_are_refused_by_name_and_the_run_completes(
 
     assert result["status"] == "completed" and result["rounds"] == 3
     assert set(result["refused"]) == REFUSED
+    assert "agent 2 reported no training in 1 of 3 rounds; see the run's log" in result["warnings"]
     # Rounds 1, 2 and 3, two neighbours; agent 2 failed in round 2, so its mail was delivered again in round 3.
     assert all(count == 6 for count in result["refused"].values()), result["refused"]
     client = MlflowClient(tracking_uri=result["mlflow_uri"])
