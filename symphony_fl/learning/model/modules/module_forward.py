@@ -163,10 +163,7 @@ class ModuleForward(BudgetedForward):
         with ExitStack() as hooks:
             for layer in self._layers if ids.shape[1] > 1 else self._layers[:1]:
                 hooks.enter_context(layer.register_forward_pre_hook(lambda *_: trim_heap()))
-            # For a slice of positions, PyTorch would copy a 16-bit output layer once per row.
-            hooks.enter_context(
-                self._head.register_forward_pre_hook(lambda _, inputs: inputs[0].contiguous())
-            )
+            hooks.enter_context(self._head.register_forward_pre_hook(_reset_strides))
             output = self._model(
                 input_ids=ids,
                 attention_mask=mask,
@@ -179,6 +176,11 @@ class ModuleForward(BudgetedForward):
             cache.keep(output.get(self._cache_name))
         logits: torch.Tensor = output.logits
         return logits
+
+
+def _reset_strides(_: Any, inputs: tuple[torch.Tensor]) -> torch.Tensor:
+    """Copy a layer's input. For a slice's strides, even of one row, PyTorch would copy a 16-bit weight per row."""
+    return inputs[0].clone(memory_format=torch.contiguous_format)
 
 
 @contextmanager
