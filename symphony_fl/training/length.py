@@ -13,7 +13,7 @@ from symphony_fl.build.sources import (
 )
 from symphony_fl.config.options import Recipe
 from symphony_fl.launch.progress import counted, duration
-from symphony_fl.training.scaling import choose_scale
+from symphony_fl.training.scaling import LARGE_STEPS, choose_scale
 
 if TYPE_CHECKING:
     from symphony_fl.training.duration import Durations
@@ -23,6 +23,7 @@ PLANNED_SHARE = (
     0.8  # of a time limit; the rest absorbs errors of the estimate, so that a rate schedule completes
 )
 MIN_ROUNDS = 14  # of a default run; one epoch of a small file is too few steps
+TARGETS_PER_LABEL = 50  # of all agents together
 GENERATED_ROUNDS = 100  # if the time allows; generated questions have no epoch
 VALIDATION_SHARE = 0.15  # of the training time, at most
 MIN_VALIDATIONS = 4  # after the start, if there are that many rounds
@@ -46,7 +47,7 @@ def choose_length(
     """Choose the rounds, validation interval and time limit: `rounds` if given, else `epochs` cut to fit `minutes`.
 
     With neither rounds nor epochs, the aim is one epoch (`GENERATED_ROUNDS` without one) but at least `MIN_ROUNDS`,
-    and the time is capped even if `minutes` is None. That default cap gives way to the model's minimum of steps.
+    and the time is capped even if `minutes` is None. That default cap gives way to the job's minimum of steps.
     """
     draws = count_draws(recipe)
     per_epoch = max(count_rows(recipe)) / draws if draws else 1
@@ -70,13 +71,13 @@ def choose_length(
     needed_minutes = math.ceil(estimate(needed) / (60 * PLANNED_SHARE))
     if minutes and fitting < min(needed, wanted):
         warning = (
-            f"{minutes:g} minutes leave about {counted(max(fitting, 1) * steps, 'step')} per agent, but a model of "
-            f"this size needs {needed * steps}; set --minutes {needed_minutes}, or choose a smaller model"
+            f"{minutes:g} minutes leave about {counted(max(fitting, 1) * steps, 'step')} per agent, but this job "
+            f"needs {needed * steps}; set --minutes {needed_minutes}, or choose a smaller model"
         )
     if is_default and not minutes and fitting < needed:
         chosen, cap = needed, float(needed_minutes)
         note = (
-            f"a model of this size needs {needed * steps} steps per agent, so the run may exceed the default of "
+            f"this job needs {needed * steps} steps per agent, so the run may exceed the default of "
             f"{DEFAULT_MINUTES:g} minutes; --minutes sets a limit"
         )
     elif chosen < wanted:
@@ -127,9 +128,12 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
 
 
 def count_needed_rounds(recipe: Recipe) -> int:
-    """Return the rounds that give each agent the minimum of optimizer steps for the model and the source."""
+    """Return the rounds that give each agent the minimum of optimizer steps for the model, source and labels."""
     steps = recipe.learner.steps
     needed = max(choose_scale(recipe).min_steps, get_source(recipe.tasks.rows[0]).min_steps)
+    if targets := recipe.agents * getattr(recipe.learner, "supervised", 0):
+        wanted = TARGETS_PER_LABEL * len(recipe.tasks.rows[0].labels)
+        needed = max(needed, min(LARGE_STEPS, math.ceil(wanted / targets)))
     return math.ceil(needed / steps) if steps else 1
 
 

@@ -38,6 +38,14 @@ def test_defaults_follow_the_size(plan, assume_size, size, rates, warmup, sample
     assert reward.rounds * reward.learner.steps == steps and reward.limits.minutes > 2 * reward.rounds
 
 
+@pytest.mark.parametrize(("labels", "rounds"), [(7, 10), (77, 21), (150, 34)])
+def test_many_labels_outlast_the_default_time(plan, assume_size, tmp_path, labels, rounds):
+    assume_size(135e6)
+    file = tmp_path / "rows.csv"
+    file.write_text("text,label\n" + "".join(f"note {n},kind_{n % labels}\n" for n in range(3000)))
+    assert plan(file).rounds == rounds
+
+
 def test_the_users_settings_hold_and_a_short_limit_gets_a_warning(plan, assume_size):
     assume_size(7e9)
     lines = []
