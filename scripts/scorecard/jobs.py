@@ -100,7 +100,14 @@ def prepare_spider(data: Path, work: Path) -> dict[str, Any]:
 
 
 UNTRAINED = "untrained 1.7B model", partial(answer_untrained, LARGER)
-ALONE = "agents=2", "cohorts.models=[]", "tasks.rows.public=false", "rounds=22", "tasks.patience=0"
+ALONE = (
+    "agents=2",
+    "cohorts.models=[]",
+    "cohorts.share=0",
+    "tasks.rows.public=false",
+    "rounds=22",
+    "tasks.patience=0",
+)
 JOBS = {
     "snips": Job(
         "Seven labels",
@@ -161,6 +168,6 @@ JOBS = {
             "no peer, equal time": ALONE,
             "no peer, equal time, rate 0.001": (*ALONE, "learner.learning_rate=0.001"),
         },
-        ("learner.supervised=0", "rounds=10"),
+        ("learner.supervised=0", "rounds=10", "cohorts.share=16"),
     ),
 }

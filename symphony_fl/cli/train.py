@@ -162,7 +162,9 @@ def train(
     ] = "",
     public: Annotated[
         bool,
-        typer.Option("--public", help="DATA is public, so different models may exchange solutions of it."),
+        typer.Option(
+            "--public", help="DATA is public, so different models may exchange solutions (cohorts.share)."
+        ),
     ] = False,
 ) -> int:
     """Train a model on your data with gossiping agents."""

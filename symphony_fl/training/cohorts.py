@@ -12,8 +12,6 @@ from symphony_fl.config.cohorts import LEARNER_KEYS, MODEL_KEYS
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError
 
-SHARED_SOLUTIONS = 16
-
 
 def split_models(model: str, models: str | Sequence[object]) -> tuple[str, list[str]]:
     """Return the first model and the further ones, from `--model` or the comma-separated `--models`."""
@@ -48,7 +46,7 @@ def choose_cohort_defaults(first: Recipe, others: Sequence[Recipe], rows: Values
         key: max(getattr(one.tasks.rows[0], key) for one in plans) for key in ("max_new_tokens", "warm_start")
     }
     return {
-        "cohorts": {"models": models, "share": SHARED_SOLUTIONS * first.tasks.rows[0].public},
+        "cohorts": {"models": models},
         "learner": {"max_new_tokens": max(one.learner.max_new_tokens for one in plans)},
         "tasks": {"rows": [rows | longest]},
     }
@@ -67,6 +65,6 @@ def describe_models(recipe: Recipe) -> list[str]:
     if rows.public and recipe.cohorts.share:
         return [*lines, f"solutions  up to {recipe.cohorts.share} per agent and round, sent as text"]
     reason = explain_unshareable(rows) or (
-        "cohorts.share is 0" if rows.public else "the rows are not --public"
+        "set cohorts.share=16 to exchange them" if rows.public else "the rows are not --public"
     )
     return [*lines, f"solutions  none, so the cohorts learn apart: {reason}"]

@@ -138,7 +138,7 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
     rows = defaults["tasks"]["rows"][0] | {"source": ""}
     for cohort in recipe.list_cohorts():
         report(f"{cohort.model.name}: " * bool(recipe.cohorts.models) + describe_device_memory(cohort))
-    flag = "--public" if rows.get("public") else "--data"
+    flag = "--public" if rows.get("public") and recipe.cohorts.share else "--data"
     needed = f"{flag} {rows['name']}=PATH" if request.data else f"--env {rows['name']}=FILE.py:CLASS"
     report(f"the recipe's template and labels are sent to the devices; each needs {needed}")
     return check_recipe(build(hardware, sizes, {"tasks": {"rows": [rows]}}), local=False)

@@ -35,6 +35,7 @@ from tests.support.models.chat_models import save_chat_model
 from tests.support.models.random_models import save_random_model
 from tests.support.runs.trained_run import save_model, write_rows
 
+SHARE = "cohorts.share=16"
 SHORT = """
     rounds=8 learner.supervised=0 learner.learning_rate=0.02 learner.prompts=4 learner.samples=2
     tasks.validation=0 tracking.plots=false tasks.rows.template={text}
@@ -53,7 +54,8 @@ def job(tmp_path_factory):
 
 
 def plan(job, *overrides, report=lambda line: None, **changes):
-    return plan_training(replace(job, overrides=[*SHORT, *overrides], **changes), report)
+    sharing = [] if "rows" in changes else [SHARE]
+    return plan_training(replace(job, overrides=[*SHORT, *sharing, *overrides], **changes), report)
 
 
 @pytest.fixture
@@ -102,13 +104,19 @@ def test_every_cohort_has_the_digests_of_the_run(job, tmp_path):
 @pytest.mark.parametrize("public", [True, False])
 def test_weak_agents_learn_only_from_public_solutions(job, start, public):
     lines = []
-    agents = start(plan(job, "cohorts.share=16", rows={"public": public}, report=lines.append))
+    agents = start(plan(job, SHARE, rows={"public": public}, report=lines.append))
     sent = b"".join(data for round in range(1, 9) for data in play_round(agents, round))
     assert agents[0].adapter_digest() == agents[2].adapter_digest()
     assert (agents[0].evaluate(8).averaged["accuracy"] > 0.5) == public
     assert "supervised/loss" not in agents[0].state.reports[8]["metrics"]
     assert (b"music" in sent) == public and b"play" not in sent
     assert ("the cohorts learn apart" in "".join(lines)) != public
+
+
+def test_sharing_is_off_by_default_and_the_plan_says_so(job):
+    lines = []
+    assert not plan_training(job, lines.append).cohorts.share
+    assert f"learn apart: set {SHARE}" in "".join(lines)
 
 
 @pytest.mark.parametrize("flag", ["data", "public"])
@@ -166,7 +174,9 @@ def test_a_received_query_is_judged_in_the_sandbox(job, start, tmp_path):
     questions = "".join(f"Count {n}?,SELECT COUNT(*) FROM customers\n" for n in range(30))
     (tmp_path / "asked.csv").write_text(f"question,sql\n{questions}")
     rows = {"public": True, "questions": str(tmp_path / "asked.csv")}
-    weak, peer, _ = start(plan_training(replace(job, data=[str(database)], rows=rows, overrides=()), print))
+    weak, peer, _ = start(
+        plan_training(replace(job, data=[str(database)], rows=rows, overrides=[SHARE]), print)
+    )
     skill = get_skill("shop")
     row = hash_prompt(skill.get_task(int(skill.own_rows[0])).prompt)
     # Both tables have the same number of rows.
@@ -268,7 +278,7 @@ def test_two_tokenizers_train_resume_and_export(job, tmp_path):
     models, folder = [job.model, *job.other_models], tmp_path / "run"
     sf.train(
         job.data,
-        overrides=SHORT,
+        overrides=[*SHORT, SHARE],
         models=models,
         public=True,
         agents=3,

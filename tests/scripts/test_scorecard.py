@@ -71,7 +71,8 @@ def test_the_recorded_settings_are_the_planned_ones(job, tmp_path):
     """If this fails, delete the job's records and run it again."""
     file, rows = STAND_INS[job](tmp_path)
     model = save_chat_model(tmp_path / "model", "smollm2")
-    request = TrainRequest([str(file)], model, rows=rows, overrides=["tasks.held_out=4", *JOBS[job].options])
+    options = [one for one in JOBS[job].options if not one.startswith("cohorts.")]  # here, there is one model
+    request = TrainRequest([str(file)], model, rows=rows, overrides=["tasks.held_out=4", *options])
     planned = select_settings(plan_training(request, lambda line: None))
     fill_added_options(Recipe, planned)
     for record in RECORDS:
