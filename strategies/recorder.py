@@ -20,7 +20,7 @@ from strategies.learning_monitor import REWARD_PREFIXES as REWARD_PREFIXES
 from strategies.learning_monitor import LearningMonitor
 from symphony_fl.errors import printable
 from symphony_fl.launch.failure_causes import said
-from symphony_fl.launch.progress import Step, format_round
+from symphony_fl.launch.progress import MARK, Step, format_round
 from symphony_fl.learning.model.free_memory import read_peak_memory
 from symphony_fl.metrics.capabilities import agent_figures, network_figures, skill_scores
 from symphony_fl.metrics.history import Event, History
@@ -217,7 +217,7 @@ class Recorder:
 
     def _report_failure(self, round: int, agent: int, reason: str) -> None:
         """Log a failure. Each agent's first one also reaches the terminal."""
-        mark = "" if agent in self._failed else "symphony: warning: "
+        mark = "" if agent in self._failed else f"{MARK}warning: "
         log(WARNING, "%sagent %d failed in round %d: %s", mark, agent, round, reason)
         self._failed.add(agent)
         self.first_failure = self.first_failure or f"agent {agent}: {reason}"

@@ -19,3 +19,8 @@ model_metadata.py    configuration and tensor shapes without the weights
 checkpoint_options.py  the commit and quantization that a new run takes from its checkpoint
 text_model.py        tokenizer and context length without the weights
 """
+
+import logging
+
+# When Transformers or PEFT imports bitsandbytes, it asks for a kernel that `modules/quantization.py` never uses.
+logging.getLogger("bitsandbytes.backends.cpu.ops").setLevel(logging.ERROR)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import importlib.machinery
 import importlib.util
 import json
+import subprocess
+import sys
 from pathlib import Path
 
 import numpy as np
@@ -264,3 +266,10 @@ def test_tiled_product_equals_the_whole_one(width: int, dtype: torch.dtype) -> N
         expected = layer(x)
         quantization.enable_tiling(layer)
         torch.testing.assert_close(layer(x), expected, rtol=0, atol=1e-5 if dtype == torch.float32 else 0.02)
+
+
+def test_bitsandbytes_asks_for_no_kernel():
+    """It does so only on CPUs with AVX512-BF16."""
+    code = "import symphony_fl.learning.model.base_model, bitsandbytes"
+    result = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    assert "kernels" not in result.stderr

@@ -9,15 +9,11 @@ adapters of all earlier layers would then receive zero gradients, without any er
 
 from __future__ import annotations
 
-import logging
 from typing import Any
 
 import torch
 
 from symphony_fl.learning.model.model_check import ModelError
-
-# On import, it asks for a kernel of the repacked path, which is not used here.
-logging.getLogger("bitsandbytes.backends.cpu.ops").setLevel(logging.ERROR)
 
 
 def nf4_config(dtype: torch.dtype) -> object:
