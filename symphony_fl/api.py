@@ -15,6 +15,7 @@ from symphony_fl.build.checks import check_recipe, run_preflight
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, check_common
 from symphony_fl.config.recipe import load_recipe as _load_recipe
+from symphony_fl.launch.display import Lines
 from symphony_fl.launch.feasible import check_feasible
 from symphony_fl.launch.flower import new_run_folder
 from symphony_fl.launch.run_directory import check_tracking, load_resumed_recipe, prepare_folder
@@ -119,7 +120,7 @@ def run(
     rounds, agents, seed : shortcuts for the overrides of these names
     in_process : skip Flower's and Ray's processes, which starts faster and gives the same adapters
     folder : the run directory; by default a new one in the Symphony directory
-    progress : called with each progress line; None disables the output
+    progress : called with each progress line; None disables the output. `print` also shows the status every 30 s.
 
     Raises
     ------
@@ -225,8 +226,13 @@ def _check_launch(
 
 def _run(recipe: Recipe, folder: Path, in_process: bool, progress: Progress | None) -> Result:
     """Run a checked recipe to completion in the run directory `folder`, under Flower or in-process."""
-    with runner(IN_PROCESS if in_process else FLOWER) as run_it:
-        result = run_it(recipe, folder, progress or _silent)
+    runtime = IN_PROCESS if in_process else FLOWER
+    if progress is print:  # the status comes from a thread, which a caller's function may not expect
+        with Lines() as shown, runner(runtime, shown.step) as run_it:
+            result = run_it(recipe, folder, shown.heading, steps=shown.step)
+    else:
+        with runner(runtime) as run_it:
+            result = run_it(recipe, folder, progress or _silent)
     for line in result.get("warnings", ()):
         (progress or _log_preflight)(f"warning: {line}")
     return Result(recipe, folder, result)

@@ -58,3 +58,11 @@ def test_validation_precedes_any_launch(tmp_path: Path) -> None:
         sf.resume(tmp_path / "nothing")
     with pytest.raises(sf.RecipeError, match="rounds = 0"):
         sf.compare(["smoke", "default"], {"rounds": 0})
+
+
+def test_only_print_gets_the_status_lines(capsys):
+    small, lines = ["rounds=1", "agents=2", "tracking.plots=false", "limits.at_once=1"], []
+    sf.run("smoke", small, in_process=True, progress=lines.append)
+    sf.run("smoke", small, in_process=True)
+    assert "  writing results" in capsys.readouterr().out.splitlines()
+    assert lines and "  writing results" not in lines
