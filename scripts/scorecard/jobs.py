@@ -40,6 +40,11 @@ class Job:
     options: tuple[str, ...] = ()  # that define the job
     alternative: tuple[str, Callable[[dict[str, Any]], Record]] = ("linear classifier", classify_linearly)
 
+    @property
+    def is_default(self) -> bool:
+        """Whether the job changes no option but its privacy budget."""
+        return all(option.startswith("privacy.epsilon=") for option in self.options)
+
 
 def prepare_assistant(data: Path, work: Path) -> dict[str, Any]:
     """Convert SNIPS to requests for four apps."""

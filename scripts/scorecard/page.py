@@ -99,8 +99,8 @@ def render_page(records: list[Record]) -> str:
 
 
 def draw_figure(records: list[Record]) -> Figure:
-    """Plot each job's score before and after training, and that of its alternative."""
-    names = [name for name in JOBS if select_runs(records, name, DEFAULTS)]
+    """Plot the score of each job on the defaults before and after training, and that of its alternative."""
+    names = [name for name, job in JOBS.items() if job.is_default and select_runs(records, name, DEFAULTS)]
     figure = Figure(figsize=(9, 1.1 + 0.33 * len(names)), layout="constrained")
     axes = figure.subplots()
     for index, name in enumerate(names):

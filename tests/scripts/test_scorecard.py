@@ -86,6 +86,12 @@ def test_the_page_shows_the_records():
     assert (ROOT / "docs/scorecard.md").read_text(encoding="utf-8") == render_page(RECORDS)
 
 
+def test_the_figure_shows_only_jobs_on_the_defaults():
+    titles = {label.get_text() for label in draw_figure(RECORDS).axes[0].get_yticklabels()}
+    assert JOBS["private"].title in titles
+    assert titles.isdisjoint({JOBS["private-grpo"].title, JOBS["cohorts"].title})
+
+
 def test_a_control_is_compared_with_the_defaults():
     run = {
         "job": "assistant",
