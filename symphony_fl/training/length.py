@@ -24,6 +24,7 @@ PLANNED_SHARE = (
 )
 MIN_ROUNDS = 14  # of a default run; one epoch of a small file is too few steps
 TARGETS_PER_LABEL = 50  # of all agents together
+JSON_EPOCHS = 3  # with fewer, a small model fills optional fields that should be left out
 GENERATED_ROUNDS = 100  # if the time allows; generated questions have no epoch
 VALIDATION_SHARE = 0.15  # of the training time, at most
 MIN_VALIDATIONS = 4  # after the start, if there are that many rounds
@@ -128,11 +129,13 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
 
 
 def count_needed_rounds(recipe: Recipe) -> int:
-    """Return the rounds that give each agent the minimum of optimizer steps for the model, source and labels."""
-    steps = recipe.learner.steps
-    needed = max(choose_scale(recipe).min_steps, get_source(recipe.tasks.rows[0]).min_steps)
-    if targets := recipe.agents * getattr(recipe.learner, "supervised", 0):
-        wanted = TARGETS_PER_LABEL * len(recipe.tasks.rows[0].labels)
+    """Return the rounds that give each agent the minimum of optimizer steps for the model, source and answers."""
+    steps, rows = recipe.learner.steps, recipe.tasks.rows[0]
+    needed = max(choose_scale(recipe).min_steps, get_source(rows).min_steps)
+    if targets := getattr(recipe.learner, "supervised", 0):
+        wanted = TARGETS_PER_LABEL * len(rows.labels) / recipe.agents
+        if rows.metric == "json" and not recipe.tasks.thinking:
+            wanted = JSON_EPOCHS * max(count_rows(recipe))
         needed = max(needed, min(LARGE_STEPS, math.ceil(wanted / targets)))
     return math.ceil(needed / steps) if steps else 1
 

@@ -88,6 +88,8 @@ class Rows(Source):
                 values["learner"] |= {"prompts": 1, "samples": 2, "supervised": targets}
         elif rows["metric"] in STRUCTURED_METRICS and not profile.has_reasoning:  # targets teach a schema
             values["learner"] = {"learning_rate": TARGET_RATE, "prompts": 1, "supervised": 8}
+            if rows["metric"] == "json":
+                values["learner"] |= {"samples": 2, "supervised": 16}
         return values
 
     def describe(self, plan: PlanContext, recipe: Recipe) -> list[str]:
