@@ -154,7 +154,8 @@ def _choose_learner(plan: PlanContext, tasks: Values) -> Values:
 def _scale_learner(plan: PlanContext, learner: Values, is_supervised: bool) -> Values:
     """Return the learning rate, the warm-up and the group size for the model's size."""
     scale, recipe = choose_scale(plan.recipe), plan.recipe
-    values = {"learning_rate": float(f"{learner['learning_rate'] * scale.rate_factor:.2g}")}
+    factor = scale.target_factor if is_supervised else scale.rate_factor
+    values = {"learning_rate": float(f"{learner['learning_rate'] * factor:.2g}")}
     if recipe.gossips and recipe.exchange.rule.name == "epidemic" and not _matches_rate(plan):
         values["learning_rate"] *= UNMATCHED_FACTOR
     if uses_own_loop(recipe):

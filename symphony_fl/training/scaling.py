@@ -5,6 +5,8 @@ from __future__ import annotations
 import math
 from dataclasses import dataclass
 
+import numpy as np
+
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.model_metadata import read_model_metadata
 
@@ -14,6 +16,7 @@ SMALL, LARGE = (
     7e9,
 )  # parameters up to which the tuned settings apply, and from which the published ones do
 LARGE_RATE_FACTOR = 0.05  # gives 2e-4 for targets and 2.5e-5 for GRPO
+MEDIUM, MEDIUM_TARGET_FACTOR = 1.7e9, 0.75  # measured on labels and on SQL
 SMALL_STEPS, LARGE_STEPS = 24, 100
 
 
@@ -23,12 +26,13 @@ class ModelScale:
 
     Attributes
     ----------
-    rate_factor : the factor on the learning rates of a small model.
+    rate_factor, target_factor : the factors on a small model's rates, without and with supervised targets.
     warmup, min_steps : optimizer steps of each agent.
     samples : the group size of a run without supervised targets.
     """
 
     rate_factor: float
+    target_factor: float
     warmup: int
     min_steps: int
     samples: int
@@ -46,4 +50,8 @@ def choose_scale(recipe: Recipe) -> ModelScale:
     position = min(1.0, max(0.0, math.log(parameters / SMALL, LARGE / SMALL)))
     steps = round(SMALL_STEPS * (LARGE_STEPS / SMALL_STEPS) ** position)
     warmup = steps // 10 if position else 0
-    return ModelScale(LARGE_RATE_FACTOR**position, warmup, steps, 8 if parameters >= 1e9 else 4)
+    sizes, factors = np.log([(SMALL, MEDIUM, LARGE), (1, MEDIUM_TARGET_FACTOR, LARGE_RATE_FACTOR)])
+    target_factor = math.exp(np.interp(math.log(parameters), sizes, factors))
+    return ModelScale(
+        LARGE_RATE_FACTOR**position, target_factor, warmup, steps, 8 if parameters >= 1e9 else 4
+    )

@@ -25,7 +25,7 @@ def assume_size(monkeypatch):
     ("size", "rates", "warmup", "samples", "steps"),
     [
         (135e6, (4e-3, 5e-4), 0, 4, 30),
-        (1.711e9, (8.7e-4, 1.1e-4), 5, 8, 51),
+        (1.711e9, (3e-3, 1.1e-4), 5, 8, 51),
         (7e9, (2e-4, 2.5e-5), 10, 8, 102),
         (70e9, (2e-4, 2.5e-5), 10, 8, 102),
     ],
@@ -52,6 +52,26 @@ def test_json_gets_three_epochs_of_up_to_100_steps(plan, assume_size, tmp_path, 
     file = tmp_path / "rows.csv"
     file.write_text("text,answer\n" + "".join(f'call {n},"{{""number"": {n}}}"\n' for n in range(rows)))
     assert plan(file).rounds == rounds
+
+
+@pytest.mark.parametrize(
+    ("size", "step"),
+    [
+        (360e6, (4e-3, 2, 4, 12, "all")),
+        (1.711e9, (3e-3, 1, 2, 12, "all")),
+        (7e9, (2e-4, 2, 4, 6, "unsolved")),
+    ],
+)
+def test_a_databases_step_follows_the_size(plan, assume_size, size, step):
+    assume_size(size)
+    learner = plan(DATA / "shop.sqlite").learner
+    assert (
+        learner.learning_rate,
+        learner.prompts,
+        learner.samples,
+        learner.supervised,
+        learner.supervise,
+    ) == step
 
 
 def test_the_users_settings_hold_and_a_short_limit_gets_a_warning(plan, assume_size):

@@ -42,7 +42,8 @@ if TYPE_CHECKING:
 
 QUERY_TOKENS = 96
 DENSITY = 0.25  # at the general 0.012, the noise of the exchange slows the learning of a language
-CAPABLE_PARAMETERS = 1e9  # smaller models fail most attempts, so that attempts only double a step's cost
+SLOW_PARAMETERS = 1e9  # from which the usual samples would take most of a step
+CAPABLE_PARAMETERS = 3e9  # smaller models fail most attempts, so that attempts only double a step's cost
 _INHERITED = ("linking", "exclude", "reveal", "grammar", "candidates")
 _NEW_RUN = {"linking": "auto", "grammar": "composed", "candidates": 8}
 _ROW_OPTIONS = {"metric", "prompt", "answer", "template", "rewards", "documents", "split", "config", "kind"}
@@ -108,8 +109,10 @@ class Databases(Source):
             # Scaled like the supervised loss, which would otherwise outweigh the policy gradient tenfold.
             learner = {"normalization": "token", "scale_rewards": "group", "temperature": 0.7}
             values["learner"] = learner | {"learning_rate": 4e-3, "supervised": 12, "warmup": 2}
-            if count_parameters(plan.recipe) >= CAPABLE_PARAMETERS:
+            if (size := count_parameters(plan.recipe)) >= CAPABLE_PARAMETERS:
                 values["learner"] |= {"supervise": "unsolved", "supervised": 6}
+            elif size >= SLOW_PARAMETERS:
+                values["learner"] |= {"prompts": 1, "samples": 2}
         if general["exchange"]["selection"]["name"] == "topk":
             values["exchange"] = {"selection": {"name": "topk", "density": DENSITY}}
         return values
