@@ -16,7 +16,7 @@ SMALL, LARGE = (
     7e9,
 )  # parameters up to which the tuned settings apply, and from which the published ones do
 LARGE_RATE_FACTOR = 0.05  # gives 2e-4 for targets and 2.5e-5 for GRPO
-MEDIUM, MEDIUM_TARGET_FACTOR = 1.7e9, 0.75  # measured on labels and on SQL
+MEDIUM, MEDIUM_TARGET_FACTOR = 1.7e9, 0.75  # measured on SQL
 SMALL_STEPS, LARGE_STEPS = 24, 100
 
 
@@ -45,7 +45,7 @@ def count_parameters(recipe: Recipe) -> float:
 
 
 def choose_scale(recipe: Recipe) -> ModelScale:
-    """Interpolate geometrically between the settings of `SMALL` and of `LARGE` models."""
+    """Interpolate geometrically between the settings of `SMALL` and `LARGE` models; for targets, through `MEDIUM`."""
     parameters = count_parameters(recipe)
     position = min(1.0, max(0.0, math.log(parameters / SMALL, LARGE / SMALL)))
     steps = round(SMALL_STEPS * (LARGE_STEPS / SMALL_STEPS) ** position)

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
 QUERY_TOKENS = 96
 DENSITY = 0.25  # at the general 0.012, the noise of the exchange slows the learning of a language
-SLOW_PARAMETERS = 1e9  # from which the usual samples would take most of a step
+SLOW_PARAMETERS = 1e9  # from which a step saves time by sampling less
 CAPABLE_PARAMETERS = 3e9  # smaller models fail most attempts, so that attempts only double a step's cost
 _INHERITED = ("linking", "exclude", "reveal", "grammar", "candidates")
 _NEW_RUN = {"linking": "auto", "grammar": "composed", "candidates": 8}
