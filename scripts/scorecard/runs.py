@@ -75,6 +75,8 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
                 history.stat().st_mtime - (folder / "recipe.yaml").stat().st_mtime
             )  # a killed run's seconds
         sf.resume(folder)
+    if read_result(folder).get("stopped_by") == "time":  # a score must not depend on the machine
+        sf.resume(folder, ["limits.minutes=0"])
     result, recipe = read_result(folder), sf.load_recipe(str(folder / "recipe.json"))
     events = sorted(
         History(folder / "history.jsonl").events("evaluate"), key=lambda one: (one.round, one.agent)

@@ -45,6 +45,11 @@ def describe_regressions(result: Mapping[str, Any]) -> list[str]:
         )
     if result.get("stopped_by") == "divergence":
         lines.append("training diverged; lower learner.learning_rate")
+    if result.get("stopped_by") == "time":
+        lines.append(
+            "the time limit ended training before its last round; finish it with "
+            "`symphony resume RUN limits.minutes=0`"
+        )
     if result.get("earlier_unavailable"):
         lines.append("forgetting was not checked: the earlier run's data or reward could not be loaded")
     return lines + list_cohort_warnings(result) + list_privacy_warnings(result)

@@ -69,14 +69,14 @@ def choose_length(
     fitting = bisect_right(range(1, wanted + 1), 60 * PLANNED_SHARE * (cap or math.inf), key=estimate)
     chosen = rounds or max(fitting, 1)
     steps, warning = recipe.learner.steps, ""
-    needed_minutes = math.ceil(estimate(needed) / (60 * PLANNED_SHARE))
     if minutes and fitting < min(needed, wanted):
+        needed_minutes = math.ceil(estimate(needed) / (60 * PLANNED_SHARE))
         warning = (
             f"{minutes:g} minutes leave about {counted(max(fitting, 1) * steps, 'step')} per agent, but this job "
             f"needs {needed * steps}; set --minutes {needed_minutes}, or choose a smaller model"
         )
-    if is_default and not minutes and fitting < needed:
-        chosen, cap = needed, float(needed_minutes)
+    if is_default and not minutes and fitting <= needed:
+        chosen, cap = needed, 0.0  # on a slow machine, any limit could cut off needed steps
         note = (
             f"this job needs {needed * steps} steps per agent, so the run may exceed the default of "
             f"{DEFAULT_MINUTES:g} minutes; --minutes sets a limit"

@@ -74,6 +74,7 @@ def test_the_kl_term_can_refer_to_the_initial_adapter(earlier, tmp_path, referen
         ({"paired": {"2": {"gained": 0, "lost": 9, "p_value": 0.004}}}, "agent 2 solves fewer"),
         ({"best_rounds": [0]}, "the result is the initial adapter"),
         ({"stopped_by": "divergence"}, "diverged"),
+        ({"stopped_by": "time"}, "before its last round"),
     ],
 )
 def test_each_regression_has_one_warning(result, expected):

@@ -35,7 +35,13 @@ def test_defaults_follow_the_size(plan, assume_size, size, rates, warmup, sample
     labels, reward = plan(DATA / "tickets.csv"), plan(SENTENCES, rewards=REWARD)
     assert (labels.learner.learning_rate, reward.learner.learning_rate) == rates
     assert (reward.learner.warmup, reward.learner.samples) == (warmup, samples)
-    assert reward.rounds * reward.learner.steps == steps and reward.limits.minutes > 2 * reward.rounds
+    assert reward.rounds * reward.learner.steps == steps
+
+
+@pytest.mark.parametrize(("size", "minutes"), [(135e6, 25), (6e8, 0), (7e9, 0)])
+def test_a_run_without_spare_rounds_has_no_default_time_limit(plan, assume_size, size, minutes):
+    assume_size(size)  # they need 8, 10 and 34 rounds, and 10 fit
+    assert plan(SENTENCES, rewards=REWARD).limits.minutes == minutes
 
 
 @pytest.mark.parametrize(("labels", "rounds"), [(7, 10), (77, 21), (150, 34)])

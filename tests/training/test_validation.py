@@ -176,6 +176,7 @@ def test_a_time_limit_ends_the_run_and_a_resume_continues_it(plan_rewarded, tmp_
     run = tmp_path / "run"
     result = play(plan_rewarded("flat", "rounds=3", "limits.minutes=1e-9"), run)
     assert (result["rounds"], result["stopped_by"]) == (1, "time")
+    assert "limits.minutes=0" in result["warnings"][-1]
     result = play(load_resumed_recipe(run, ["limits.minutes=0"]), run)
     assert result["rounds"] == 3 and "stopped_by" not in result
 
