@@ -97,3 +97,16 @@ def test_degenerate_completions_cause_a_warning_with_examples(
     history.close()
     assert ("warning" in caplog.text) == bool(warning) and warning in caplog.text
     assert f"-> {texts[0][:40]}" in caplog.text.rpartition("warning")[2]
+
+
+def test_inspected_completions_cover_a_sorted_file(monkeypatch):
+    monkeypatch.setitem(SKILLS, "replies", PromptAnswer("replies", "", "", "reward", "", "", 24))
+    labels = ["early"] * 1000 + ["late"] * 1000
+    answers = Answers(
+        [Task("replies", f"note {n}", label) for n, label in enumerate(labels)],
+        {n: GreedyAnswer(label, 1.0, 1.0, 0.5, len(label)) for n, label in enumerate(labels)},
+    )
+    before, after = (answers.sample_completions(round, "test", 20) for round in (0, 5))
+    assert len(before) == 20 and {row.completion for row in before} == {"early", "late"}
+    assert [row.prompt for row in before] == [row.prompt for row in after]
+    assert answers.describe_completions()["length"] == pytest.approx(4.5, abs=0.05)
