@@ -2,9 +2,9 @@
 
     python -m scripts.measure.databases QUESTIONS FOLDER [ARM... key=value...] [--train FILE...] [--seed N] [--rows N]
 
-QUESTIONS has JSON lines with `question`, `sql` and `database`. One agent per database, or per file of `--train`, trains
-through Flower on the defaults of `symphony train`, and never sees these questions. Runs in FOLDER are resumed or
-reused. Without an arm, the finished ones are compared.
+QUESTIONS is the scorecard's Spider folder, or has JSON lines with `question`, `sql` and `database`. One agent per
+database, or per file of `--train`, trains through Flower on the defaults of `symphony train`, and never sees these
+questions. Runs in FOLDER are resumed or reused. Without an arm, the finished ones are compared.
 """
 
 import argparse
@@ -19,6 +19,7 @@ import numpy as np
 import symphony_fl as sf
 from clients.agents.greedy_answers import answer_tasks
 from scripts.measure.paired import print_table
+from scripts.scorecard.jobs import prepare_spider
 from symphony_fl.build.components import build_row_skill
 from symphony_fl.build.learners import recipe_policy
 from symphony_fl.config.options import Recipe
@@ -27,6 +28,7 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.skills.base import MIN_SUPPORT
 from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.sources.databases.answers import run_query
+from symphony_fl.storage.folders import made
 from symphony_fl.storage.versions import read_result
 from symphony_fl.training.plan import TrainRequest, plan_training
 
@@ -113,6 +115,8 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--rows", type=int)
     options = parser.parse_args()
+    if options.questions.is_dir():
+        options.questions = prepare_spider(options.questions, made(options.folder))["test"]
     overrides = [word for word in options.words if "=" in word]
     for arm in (word for word in options.words if word not in overrides):
         folder = options.folder / " ".join([arm, *overrides]).replace("/", "_") / str(options.seed)
