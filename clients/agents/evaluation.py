@@ -87,7 +87,7 @@ def held_out_accuracies(policy: Policy, recipe: Recipe, number: int) -> tuple[di
     confidence/error                       calibration error of the raw confidence
     held_out/<skill>                       number of evaluated rows of a user's skill
     completions/*                          for rows: see `Answers.describe_completions`
-    reward/held_out, reward/clipped        where rewards are not scores: their mean, and the share out of range
+    reward/held_out, reward/clipped        with reward functions: the mean reward, and the share out of range
     """
     answers = answer_tasks(policy, recipe, held_out_tasks(recipe), recipe.learner.max_new_tokens)
     return _summarize_answers(answers, recipe, number)
@@ -108,10 +108,7 @@ def _summarize_answers(answers: Answers, recipe: Recipe, number: int) -> tuple[d
     counts = Counter(task.skill for task in tasks)
     metrics |= {f"held_out/{rows.name}": float(counts[rows.name]) for rows in recipe.tasks.rows}
     rewarded = [(tasks[index], answer) for index, answer in answered if np.isfinite(answer.reward)]
-    if any(
-        one.reward != one.score or getattr(get_skill(task.skill), "has_rewards", False)
-        for task, one in rewarded
-    ):
+    if any(getattr(get_skill(task.skill), "has_rewards", one.reward != one.score) for task, one in rewarded):
         metrics["reward/held_out"] = float(np.mean([one.reward for _, one in rewarded]))
         metrics["reward/clipped"] = float(np.mean([_is_clipped(task, one.reward) for task, one in rewarded]))
     outcomes = [(answer.confidence, answer.score >= SOLVED) for _, answer in answered]

@@ -15,6 +15,9 @@ from killing import Killing
 from random_models import random_model
 from shop_database import list_age_questions, run_script, write_questions, write_shop
 
+from clients.agents.evaluation import _summarize_answers
+from clients.agents.greedy_answers import Answers
+from symphony_fl.build.components import held_out_tasks
 from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_policy
 from symphony_fl.build.preflight import preflight
 from symphony_fl.build.proposers import choose_places
@@ -26,6 +29,7 @@ from symphony_fl.learning.memory.episodes import Counts
 from symphony_fl.learning.prompts.guidance import Experts
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.grpo import Places
+from symphony_fl.learning.rl.sampling import GreedyAnswer
 from symphony_fl.learning.tasks.curriculum import learnability
 from symphony_fl.metrics.history import History
 from symphony_fl.requests.payload import Question, read_answer
@@ -261,3 +265,11 @@ def test_no_name_or_cell_leaves_a_device(chat_model, shop, tmp_path, play_on_dev
         assert text == b"years old" or any(
             text in file.read_bytes().lower() for file in (tmp_path / "a").rglob("*.*") if file.is_file()
         )
+
+
+def test_a_run_without_reward_functions_reports_no_held_out_reward(plan, tmp_path):
+    """A query's reward differs from its score only in some rounds, so the figure would have gaps."""
+    recipe = plan(write_shop(tmp_path / "shop.sqlite"))
+    lucky = GreedyAnswer("SELECT 1", reward=0.0, score=1.0, confidence=0.5)
+    metrics, _ = _summarize_answers(Answers(held_out_tasks(recipe)[:1], {0: lucky}), recipe, 0)
+    assert metrics["accuracy/mean"] == 1 and "reward/held_out" not in metrics
