@@ -77,10 +77,11 @@ def choose_length(
         )
     if is_default and not minutes and fitting <= needed:
         chosen, cap = needed, 0.0  # on a slow machine, any limit could cut off needed steps
-        note = (
-            f"this job needs {needed * steps} steps per agent, so the run may exceed the default of "
-            f"{DEFAULT_MINUTES:g} minutes; --minutes sets a limit"
-        )
+        if fitting < wanted:
+            note = (
+                f"this job needs {needed * steps} steps per agent, so the run may exceed the default of "
+                f"{DEFAULT_MINUTES:g} minutes; --minutes sets a limit"
+            )
     elif chosen < wanted:
         limit = f"--minutes {minutes:g}" if minutes else f"the default cap of {cap:g} minutes"
         fix = "raise --minutes" if minutes else "set --minutes or --epochs for a longer run"

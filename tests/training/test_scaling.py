@@ -6,6 +6,7 @@ from symphony_fl.config.recipe import RecipeError
 from symphony_fl.examples import DATA
 from symphony_fl.examples.data.sentence_reward import score
 from symphony_fl.training.duration import Durations
+from symphony_fl.training.length import choose_length
 
 SENTENCES, REWARD = DATA / "sentences.csv", [f"{DATA}/sentence_reward.py:score"]
 CENTRAL = (
@@ -42,6 +43,14 @@ def test_defaults_follow_the_size(plan, assume_size, size, rates, warmup, sample
 def test_a_run_without_spare_rounds_has_no_default_time_limit(plan, assume_size, size, minutes):
     assume_size(size)  # they need 8, 10 and 34 rounds, and 10 fit
     assert plan(SENTENCES, rewards=REWARD).limits.minutes == minutes
+
+
+@pytest.mark.parametrize("seconds", [1, 120])
+def test_only_a_long_run_announces_that_it_exceeds_the_default_time(plan, assume_size, seconds):
+    assume_size(7e9)
+    recipe = plan(SENTENCES, rewards=REWARD)
+    length = choose_length(recipe, Durations(0, seconds, 0), rounds=None, epochs=None, minutes=None)
+    assert (length.rounds, "may exceed" in length.note) == (34, seconds == 120)
 
 
 @pytest.mark.parametrize(("labels", "rounds"), [(7, 10), (77, 21), (150, 34)])
