@@ -23,8 +23,9 @@ def save_merged(recipe: Recipe, adapter: Path, folder: Path, report: Callable[[s
     A 4-bit model is dequantized, because the adapter was trained on its rounded weights.
     Raises ModelError if the model cannot be loaded or merged.
     """
-    from peft import PeftModel
+    from peft import LoraConfig, PeftModel
     from transformers import GenerationConfig
+    from transformers.pytorch_utils import Conv1D
 
     options = recipe.model
     report(f"merging into {options.name} as {options.dtype} ...")
@@ -36,7 +37,10 @@ def save_merged(recipe: Recipe, adapter: Path, folder: Path, report: Callable[[s
         )
         if options.quantization != "none":
             dequantize(base, dtype)
-        model = PeftModel.from_pretrained(base, adapter).merge_and_unload(safe_merge=True)
+        config = LoraConfig.from_pretrained(str(adapter))
+        # GPT-2's transposed layers were linear ones during 4-bit training.
+        config.fan_in_fan_out = any(isinstance(module, Conv1D) for module in base.modules())
+        model = PeftModel.from_pretrained(base, adapter, config=config).merge_and_unload(safe_merge=True)
     except (OSError, ValueError, RuntimeError) as error:
         raise ModelError(
             f"model.name = {options.name!r}: cannot be merged: {get_first_line(error)}"
