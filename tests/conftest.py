@@ -26,14 +26,14 @@ import examples  # noqa: F401  loads the profile before any test is read
 # Files that start first, by their paths below `tests`: those with long integration tests, then those of the fast tier.
 LONG = """
     end_to_end/test_in_process end_to_end/test_resume end_to_end/test_experiment end_to_end/test_stock_flower
-    security/test_simulation edge/test_autonomous end_to_end/test_ray_late
+    security/test_simulation edge/test_autonomous end_to_end/test_ray_late training/test_databases
     clients/test_centralized build/test_centralized strategies/test_async_gossip strategies/test_async_same_bits
     learning/rl/test_trl_grpo clients/exchange/test_equivocation clients/service/test_agent_process
     learning/selfplay/test_selfplay security/test_credit experiment/test_report clients/test_agent_learning
     gateways/test_console examples/test_gossip_loop serving/test_adapters
 """.split()
 
-ALWAYS_IN_CI = ("security", "end_to_end")  # folders whose slow tests are integration tests
+ALWAYS_IN_CI = ("security", "end_to_end")  # folders whose slow tests are integration tests, unless `weekly`
 
 IN_MEMORY = Path("/dev/shm")
 ROOM = 4 << 30  # bytes; all tests together write a tenth of that
@@ -97,7 +97,9 @@ def pytest_collection(session: pytest.Session) -> Iterator[None]:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Derive the tiers before `-m` selects by them, and start with the long files, so that no worker idles."""
     for item in items:
-        if item.get_closest_marker("slow") and item.path.parent.name in ALWAYS_IN_CI:
+        if item.get_closest_marker("weekly"):
+            item.add_marker(pytest.mark.slow)
+        elif item.get_closest_marker("slow") and item.path.parent.name in ALWAYS_IN_CI:
             item.add_marker(pytest.mark.integration)
         elif item.get_closest_marker("integration"):
             item.add_marker(pytest.mark.slow)

@@ -61,7 +61,7 @@ def _pace(run: Path) -> float:
     return len(ends) / max(ends)
 
 
-@pytest.mark.slow
+@pytest.mark.weekly
 def test_a_slow_agent_costs_the_others_less_than_a_twentieth_of_their_updates(
     run: Run, tmp_path: Path
 ) -> None:

@@ -14,7 +14,7 @@ from kill_all import kill_all
 
 from symphony_fl.experiment.report import BEGIN, END, PLOTS
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.weekly
 
 
 def _start(folder: Path, log: Path, *words: str) -> subprocess.Popen[bytes]:

@@ -12,6 +12,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +30,7 @@ from symphony_fl.launch.runtime import InProcess
 from symphony_fl.metrics.history import History
 
 Run = Callable[..., dict[str, Any]]
+weekly = partial(pytest.param, marks=pytest.mark.weekly)
 NO_PLOTS = "tracking.plots=false"  # plots take seconds per run
 SMALL = """
     learner.steps=1 learner.prompts=4 learner.samples=4 tasks.held_out=2 rounds=2 limits.wait_for_nodes=900
@@ -60,14 +62,12 @@ TAUGHT = ("feedback=lessons", "feedback.source=taste", "feedback.source.records=
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("taught", [(), TAUGHT], ids=["tasks", "feedback"])
-def test_killed_while_agents_learn_and_resumed(
-    run_in_process: Run, tmp_path: Path, taught: tuple[str, ...]
-) -> None:
+@pytest.mark.parametrize("taught", [(), weekly(TAUGHT)], ids=["tasks", "feedback"])
+def test_killed_while_agents_learn_and_resumed(play: Run, tmp_path: Path, taught: tuple[str, ...]) -> None:
     """kill -9 of the process that runs the strategy: its workers end with it, and at most the round is lost. Then of
     one worker, in a resumed run: nothing is lost."""
     overrides = ("rounds=5", "tasks.evaluate_every=5", "limits.at_once=2", NO_PLOTS, *taught)
-    calm = run_in_process("smoke", *overrides, folder="calm")
+    calm = play("smoke", *overrides, folder="calm")
     folder, log = tmp_path / "killed", tmp_path / "killed.log"
     process = start("run", "smoke", *overrides, "--in-process", "--run-dir", str(folder), log=log)
     wait_for_round(folder, 2, process, log)
@@ -94,8 +94,8 @@ def test_killed_while_agents_learn_and_resumed(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("architecture", ["gpt2", "qwen2", "gemma", "phi"])
-def test_other_architectures_run_and_resume(run_in_process: Run, tmp_path: Path, architecture: str) -> None:
+@pytest.mark.parametrize("architecture", ["gpt2", *map(weekly, ("qwen2", "gemma", "phi"))])
+def test_other_architectures_run_and_resume(play: Run, tmp_path: Path, architecture: str) -> None:
     """Small random models: of 256 guesses at one letter a few are right, and an adapter learns from these."""
     context = {"n_positions" if architecture == "gpt2" else "max_position_embeddings": 256}
     model = save_random_model(tmp_path / "model", architecture, **context)
@@ -110,7 +110,7 @@ def test_other_architectures_run_and_resume(run_in_process: Run, tmp_path: Path,
         "limits.at_once=1",
         NO_PLOTS,
     )
-    calm = run_in_process("smoke", *overrides, folder="calm")
+    calm = play("smoke", *overrides, folder="calm")
     learnt = load_file(tmp_path / "calm" / "agents" / "0000" / "adapter" / "adapter_model.safetensors")
     assert any(array.any() for name, array in learnt.items() if "lora_B" in name)
     folder, log = tmp_path / "killed", tmp_path / "killed.log"
@@ -164,23 +164,23 @@ OUT_OF_STEP = ("clock.speeds=[rtx4090,rtx3060,m2]", "clock.jitter=0.1")
 @pytest.mark.parametrize(
     ("recipe", "overrides"),
     [
-        ("fedavg", ONE),
+        weekly("fedavg", ONE),
         ("async_gossip", (*OUT_OF_STEP, *MANY)),
-        ("selfplay", (*ONE, "selfplay.bootstrap=2", "learner.prompts=8")),
+        weekly("selfplay", (*ONE, "selfplay.bootstrap=2", "learner.prompts=8")),
         ("async2_decentralized", ONE),
-        ("sync_centralized", ONE),
-        ("choco", ONE),
-        ("gossip", (*ONE, "exchange.encryption=edge")),
-        ("async_gossip", OUT_OF_STEP),
-        ("gossip", MANY),
-        ("async1_centralized", ONE),
-        ("curriculum", ONE),
-        ("isolated", ONE),
-        ("given_tasks", ()),
+        weekly("sync_centralized", ONE),
+        weekly("choco", ONE),
+        weekly("gossip", (*ONE, "exchange.encryption=edge")),
+        weekly("async_gossip", OUT_OF_STEP),
+        weekly("gossip", MANY),
+        weekly("async1_centralized", ONE),
+        weekly("curriculum", ONE),
+        weekly("isolated", ONE),
+        weekly("given_tasks", ()),
         ("default", ("selfplay.bootstrap=2", "learner.prompts=8")),
-        ("sparta", ONE),
-        ("hetero", ONE),
-        ("async2_full", ONE),
+        weekly("sparta", ONE),
+        weekly("hetero", ONE),
+        weekly("async2_full", ONE),
     ],
 )
 def test_the_adapters_are_those_of_a_run_through_flower(
@@ -195,10 +195,10 @@ def test_the_adapters_are_those_of_a_run_through_flower(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", ["flower", "in-process"])
-def test_begun_in_one_way_and_resumed_in_the_other(run_in_process: Run, tmp_path: Path, first: str) -> None:
+@pytest.mark.parametrize("first", ["flower", weekly("in-process")])
+def test_begun_in_one_way_and_resumed_in_the_other(play: Run, tmp_path: Path, first: str) -> None:
     overrides = ("rounds=12", "tasks.evaluate_every=12", NO_PLOTS)
-    calm = run_in_process("smoke", *overrides, folder="calm")
+    calm = play("smoke", *overrides, folder="calm")
     folder, log, result = tmp_path / "killed", tmp_path / "killed.log", tmp_path / "result.json"
     ways = {"flower": (), "in-process": ("--in-process",)}
     process = start("run", "smoke", *overrides, *ways.pop(first), "--run-dir", str(folder), log=log)

@@ -15,9 +15,9 @@ Run = Callable[..., dict[str, Any]]
 
 
 @pytest.mark.slow
-def test_agents_that_share_nodes_end_as_those_that_do_not(run: Run) -> None:
+def test_agents_that_share_nodes_end_as_those_that_do_not(run: Run, play: Run) -> None:
     settings = ("agents=5", "learner.steps=1", "exchange.encryption=edge")
-    apart = run("smoke", *settings, folder="apart")
+    apart = play("smoke", *settings, folder="apart")
     together = run("smoke", *settings, "agents_per_node=2", folder="together")  # 3 nodes, one place to spare
     for name in ("adapter_digests", "accuracy_after", "bytes_sent_per_agent"):
         assert together[name] == apart[name], name
@@ -30,7 +30,7 @@ def test_a_row_of_the_benchmark(symphony_home: Path, tmp_path: Path) -> None:
     _check_row(figures(recipe, tmp_path / "run"))
 
 
-@pytest.mark.slow
+@pytest.mark.weekly
 def test_a_row_of_the_benchmark_through_flower() -> None:
     _check_row(row(4, 2, rounds=1))
 

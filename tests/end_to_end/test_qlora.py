@@ -18,7 +18,7 @@ from clients.home.home import Home
 SYMPHONY = [sys.executable, "-m", "symphony_fl.cli.main"]
 
 
-@pytest.mark.slow
+@pytest.mark.weekly
 def test_killed_4_bit_run_resumes_exactly_and_exports(
     symphony_home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

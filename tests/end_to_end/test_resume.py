@@ -61,7 +61,7 @@ def _killed_and_resumed(
     more: tuple[str, ...] = (),
     spread: int = 1,
 ) -> None:
-    """`spread` is how many rounds the agents of the recipe may be apart."""
+    """`run` gives the undisturbed result. `spread` is how many rounds the agents of the recipe may be apart."""
     overrides = (f"rounds={rounds}", "tasks.evaluate_every=2", *more)
     calm = run(recipe, *overrides, folder="calm")
     folder, log = tmp_path / "killed", tmp_path / "killed.log"
@@ -128,23 +128,23 @@ def test_server_and_agents_killed_between_rounds_and_resumed(play: Run, tmp_path
 
 
 @pytest.mark.integration
-def test_killed_once_between_rounds_and_resumed(run: Run, tmp_path: Path) -> None:
-    _killed_and_resumed(run, tmp_path, kills=1, rounds=8)
+def test_killed_once_between_rounds_and_resumed(play: Run, tmp_path: Path) -> None:
+    _killed_and_resumed(play, tmp_path, kills=1, rounds=8)
 
 
-@pytest.mark.slow
+@pytest.mark.weekly
 def test_killed_ten_times_and_resumed(run: Run, tmp_path: Path) -> None:
     _killed_and_resumed(run, tmp_path, kills=10, rounds=30)
 
 
-@pytest.mark.slow
+@pytest.mark.weekly
 def test_a_trainer_and_its_workers_killed_and_resumed(run: Run, tmp_path: Path) -> None:
     """The trainer is at a step, its workers at the next; a kill may find it one behind that."""
     more = ("agents=3", "learner.prompts=8", "tasks.held_out=2", "strategy.momentum=0.3")
     _killed_and_resumed(run, tmp_path, 3, 16, "async2_decentralized", more, spread=2)
 
 
-@pytest.mark.slow
+@pytest.mark.weekly
 def test_a_tree_of_relays_killed_and_resumed(run: Run, tmp_path: Path) -> None:
     more = ("agents=4", "exchange.rule=tree", "exchange.rule.fan_in=2", "exchange.selection=dense")
     _killed_and_resumed(run, tmp_path, 2, 16, more=(*more, "tracking.plots=false"))

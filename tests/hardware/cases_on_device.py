@@ -183,6 +183,7 @@ def test_database_self_play_trains_with_its_own_writer(tmp_path):
     model = save_random_model(tmp_path / "model", "llama", max_position_embeddings=2048)
     write_shop(tmp_path / "shop.sqlite")
     overrides = [*SMALL, "learner.supervised=2", "learner.samples=2", "model.dtype=float32", "agents=1"]
+    overrides += ["tasks.validation=3"]
     request = TrainRequest(
         [str(tmp_path / "shop.sqlite")], str(model), rows={"writer": "self"}, overrides=overrides
     )

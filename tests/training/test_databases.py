@@ -17,6 +17,7 @@ from shop_database import list_age_questions, run_script, write_questions, write
 
 from clients.agents.evaluation import _summarize_answers
 from clients.agents.greedy_answers import Answers
+from clients.home.home import Home
 from symphony_fl.build.components import held_out_tasks
 from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_policy
 from symphony_fl.build.preflight import preflight
@@ -210,12 +211,15 @@ def test_a_run_shares_rewards_by_shape_and_is_reproducible(plan, shop, tmp_path)
 @pytest.mark.integration
 def test_an_agent_that_is_killed_at_any_write_resumes_to_the_same_adapter(plan, shop, tmp_path):
     questions = write_questions(tmp_path / "q.jsonl", list_age_questions(48))
-    recipe = plan(shop, *QUICK, "agents=2", "tasks.patience=0", questions=questions)
+    short = "tasks.rows.candidates=2", "learner.max_new_tokens=16"  # every kill repeats the search
+    recipe = plan(shop, *QUICK, *short, "agents=2", "tasks.patience=0", questions=questions)
     network = Killing(recipe, tmp_path / "run", 1)
     network.folder.mkdir()
     centre.play(network)
     network.close()
     assert network.kills["train"] >= 10 and network.different == []
+    home = Home(network.folder / "agents/1")
+    assert (home.load().adapter != recipe_policy(recipe).initial(recipe.seed)).any()
 
 
 @pytest.mark.integration
