@@ -24,7 +24,7 @@ Unless its title says otherwise, each job trains four agents of SmolLM2-135M-Ins
 intervals over the rows.
 The difference, in points, is to the start, or for a control or an alternative to the defaults. Jobs with tools or
 ε begin after a supervised warm start on made-up rows. Linear models get all training rows, pooled and without privacy.
-The 1.7B model runs in bfloat16.
+The 1.7B model runs in bfloat16 on CPUs with AMX, and otherwise in float32.
 
 | Job | Rows | Before | After | Difference | Seed: minutes on cores | MB sent per agent | Commit |
 |---|---|---|---|---|---|---|---|
@@ -32,7 +32,7 @@ The 1.7B model runs in bfloat16.
 
 ## Reproduce a row
 
-<!-- not run: needs the data and takes up to an hour per run -->
+<!-- not run: needs the data and takes hours -->
 ```bash
 python -m scripts.scorecard DATA spider --seed 1 --to build/mine    # one job, with its controls
 make scorecard DATA=DATA    # all runs without a record, into this page
