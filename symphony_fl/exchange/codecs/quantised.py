@@ -61,7 +61,11 @@ class _Scaled(ABC):
                 codes[start * self.bits // 8 : (stop * self.bits + 7) // 8], stop - start
             )
             spread = np.repeat(scales[start // self.block : self.blocks(stop)], self.block)[: stop - start]
-            np.multiply(levels, spread, out=values[start:stop])
+            try:
+                with np.errstate(over="raise"):
+                    np.multiply(levels, spread, out=values[start:stop])
+            except FloatingPointError:
+                raise NotFiniteError("a scaled value exceeds float32") from None
         return values
 
     @abstractmethod

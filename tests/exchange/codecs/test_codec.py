@@ -86,6 +86,14 @@ def test_any_bytes_decode_or_are_rejected(name: str, count: int, data: bytes) ->
             pass
 
 
+@pytest.mark.parametrize("name", ["int8", "int4"])
+def test_a_finite_scale_that_overflows_is_rejected(name):
+    codec = build_codec(name)
+    data = b"\x7f\x7f" + codec.encode(np.ones(2, dtype=np.float32))[2:]
+    with pytest.raises(CodingError, match="exceeds float32"):
+        codec.decode(data, 2)
+
+
 def test_extreme_magnitudes_stay_finite_and_within_the_bound() -> None:
     for name in _NAMES:
         for scale in (1e-45, 1e-38, 1e-30, 6e4 if name == "float16" else 3e38):
