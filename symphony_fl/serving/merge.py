@@ -25,7 +25,8 @@ def save_merged(recipe: Recipe, adapter: Path, folder: Path, report: Callable[[s
     """
     from peft import LoraConfig, PeftModel
     from transformers import GenerationConfig
-    from transformers.pytorch_utils import Conv1D
+
+    from symphony_fl.learning.model.modules.peft_adapters import has_transposed_layers
 
     options = recipe.model
     report(f"merging into {options.name} as {options.dtype} ...")
@@ -39,7 +40,7 @@ def save_merged(recipe: Recipe, adapter: Path, folder: Path, report: Callable[[s
             dequantize(base, dtype)
         config = LoraConfig.from_pretrained(str(adapter))
         # GPT-2's transposed layers were linear ones during 4-bit training.
-        config.fan_in_fan_out = any(isinstance(module, Conv1D) for module in base.modules())
+        config.fan_in_fan_out = has_transposed_layers(base)
         model = PeftModel.from_pretrained(base, adapter, config=config).merge_and_unload(safe_merge=True)
     except (OSError, ValueError, RuntimeError) as error:
         raise ModelError(

@@ -43,7 +43,7 @@ def attach(model: PreTrainedModel, settings: AdapterSettings) -> PeftModel:
         target_modules=targets if isinstance(targets, str) else list(targets),
         exclude_modules=beside_text(model) or None,
         lora_dropout=settings.dropout,
-        fan_in_fan_out=any(isinstance(module, Conv1D) for module in model.modules()),
+        fan_in_fan_out=has_transposed_layers(model),
         bias="none",
         task_type="CAUSAL_LM",
     )
@@ -132,3 +132,8 @@ def share_weights(model: Module) -> Module:
 def _get_lora_layers(model: PeftModel) -> dict[str, LoraLayer]:
     inner = model.get_base_model()
     return {name: module for name, module in inner.named_modules() if isinstance(module, LoraLayer)}
+
+
+def has_transposed_layers(model: torch.nn.Module) -> bool:
+    """Return whether any layer stores its weight as [in, out], which PEFT calls `fan_in_fan_out`."""
+    return any(isinstance(module, Conv1D) for module in model.modules())
