@@ -68,15 +68,20 @@ def write_database(file: Path, tables: dict[str, Table]) -> None:
             add_table(database, name, table)
 
 
-def convert_query(template: str, sentence: dict[str, Any], name: str, table: Table) -> str:
+def convert_query(entry: dict[str, Any], sentence: dict[str, Any], name: str, table: Table) -> str:
     """Return a sentence's query on the table `name`, or "" if a filter drops it."""
-    if not (match := _QUERY.fullmatch(template)) or (selected := name_column(match[2])) not in table[0]:
+    if (
+        not (match := _QUERY.fullmatch(entry["sql"][0]))
+        or (selected := name_column(match[2])) not in table[0]
+    ):
         return ""
+    # A sentence omits a value that overlaps another in its text.
+    values = {one["name"]: one["example"] for one in entry["variables"]} | sentence["variables"]
     filters = []
     for condition in map(_CONDITION.fullmatch, match[3].split(" AND ")):
         if not condition:
             return ""
-        column, operator, value = name_column(condition[1]), condition[2], sentence["variables"][condition[3]]
+        column, operator, value = name_column(condition[1]), condition[2], values[condition[3]]
         if column not in table[0] or value.lower() not in sentence["original"].lower():
             return ""
         literal = value if _NUMBER.fullmatch(value) else "'" + value.lower().replace("'", "''") + "'"
@@ -92,9 +97,9 @@ def convert_query(template: str, sentence: dict[str, Any], name: str, table: Tab
 def write_questions(split: str, entries: list[dict[str, Any]], tables: dict[str, Table]) -> None:
     """Write a seeded sample of the questions about `tables`, and its database."""
     names, rows = {key: f"t{index}" for index, key in enumerate(tables)}, []
-    for template, sentence in ((entry["sql"][0], one) for entry in entries for one in entry["sentences"]):
+    for entry, sentence in ((entry, one) for entry in entries for one in entry["sentences"]):
         question, key = sentence["original"], sentence["table-id"]
-        if key in tables and (sql := convert_query(template, sentence, names[key], tables[key])):
+        if key in tables and (sql := convert_query(entry, sentence, names[key], tables[key])):
             rows.append(
                 {"question": question, "table": names[key], "sql": sql, "database": f"{split}.sqlite"}
             )

@@ -167,12 +167,16 @@ def test_wikisql_is_read_as_published(tmp_path):
         )
         for question, value in (("Best of O'Hara?", "O'Hara"), ("Best of Z?", "Z"), ("Who won?", "B")):
             sentences.append({"original": question, "table-id": f"1-{page}-1", "variables": {"var0": value}})
+        sentences.append({"original": "Top of B?", "table-id": f"1-{page}-1", "variables": {}})
     sql = 'SELECT MAX TABLEalias0.TOP_SCORE_FIELD FROM TABLE AS TABLEalias0 WHERE TABLEalias0.CLUB_FIELD = "var0" ;'
-    entries = json.dumps([{"sql": [sql], "sentences": sentences}])
+    entries = json.dumps(
+        [{"sql": [sql], "sentences": sentences, "variables": [{"name": "var0", "example": "B"}]}]
+    )
     (tables.parent / "wikisql.json.bz2").write_bytes(bz2.compress(entries.encode()))
     test = prepare_job("wikisql", tmp_path, tmp_path / "work")["test"]
     rows = list(map(json.loads, test.read_text().splitlines()))
     with closing(sqlite3.connect(test.with_name("test.sqlite"))) as database:
         assert {(row["question"], *database.execute(row["sql"]).fetchone()) for row in rows} == {
-            ("Best of O'Hara?", 10)
+            ("Best of O'Hara?", 10),
+            ("Top of B?", 11),
         }
