@@ -20,6 +20,7 @@ from symphony_fl.learning.memory.episodes import SOLVED
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 UNTRAINED_ROWS = 100  # a search with 1.7B parameters takes most of a CPU minute per row
+REPORT_EVERY = 20  # rows
 
 
 def classify_linearly(arguments: dict[str, Any]) -> Record:
@@ -63,10 +64,15 @@ def answer_untrained(model: str, arguments: dict[str, Any]) -> Record:
     recipe = plan_training(TrainRequest(list(map(str, data)), model, rows=rows), lambda line: None)
     policy, tasks = recipe_policy(recipe), held_out_tasks(recipe)[:UNTRAINED_ROWS]
     policy.set(policy.initial(0))
-    answers = answer_tasks(policy, recipe, tasks, recipe.learner.max_new_tokens)
-    for task, answer in answers.list_rows()[:20]:
-        print(f"{answer.score:.2f} {task.prompt[-100:]!r}: {answer.text!r}")
-    return _record_outcomes(score >= SOLVED for score in answers.scores)
+    scores: list[float] = []
+    for start in range(0, len(tasks), REPORT_EVERY):
+        part = tasks[start : start + REPORT_EVERY]
+        answers = answer_tasks(policy, recipe, part, recipe.learner.max_new_tokens)
+        scores += answers.scores
+        for task, answer in answers.list_rows():
+            print(f"{answer.score:.2f} {task.prompt[-100:]!r}: {answer.text!r}")
+        print(f"{len(scores)} of {len(tasks)} rows are answered", flush=True)
+    return _record_outcomes(score >= SOLVED for score in scores)
 
 
 def _fit_classifier(texts: Iterable[str], labels: Iterable[str]) -> Pipeline:
