@@ -11,13 +11,14 @@ from chat_models import save_chat_model
 
 from scripts.measure import ROOT
 from scripts.scorecard.alternatives import answer_untrained, tag_linearly
-from scripts.scorecard.jobs import JOBS
+from scripts.scorecard.jobs import JOBS, Job
 from scripts.scorecard.page import draw_figure, render_page
 from scripts.scorecard.records import DEFAULTS, read_records
-from scripts.scorecard.runs import prepare_job, run_alternative, select_settings
+from scripts.scorecard.runs import prepare_job, run_alternative, run_job, select_settings
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.versions import fill_added_options
 from symphony_fl.examples import DATA
+from symphony_fl.metrics.history import History
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 RECORDS = read_records(ROOT / "docs")
@@ -144,7 +145,8 @@ def test_the_tagger_needs_the_intent_and_the_slots(tmp_path):
     assert tag_linearly({"data": write_slots(tmp_path)[0], "test": test}) == {"after": ["100"]}
 
 
-def test_an_untrained_model_is_scored_in_the_order_of_the_test_file(tmp_path):
+def test_an_untrained_model_is_scored_in_the_order_of_the_test_file(tmp_path, monkeypatch):
+    monkeypatch.setattr("scripts.scorecard.alternatives.REPORT_EVERY", 3)
     (tmp_path / "judge.py").write_text(
         "def score(fact, **kwargs):\n    return [float(one == 'easy') for one in fact]\n"
     )
@@ -180,3 +182,16 @@ def test_wikisql_is_read_as_published(tmp_path):
             ("Best of O'Hara?", 10),
             ("Top of B?", 11),
         }
+
+
+@pytest.mark.weekly
+def test_a_run_that_its_time_limit_cuts_is_completed(tmp_path, monkeypatch):
+    model = save_chat_model(tmp_path / "model", "smollm2")
+    arguments = {"data": write_labels(tmp_path)[0], "model": model, "agents": 2}
+    options = "rounds=3", "limits.minutes=1e-9", "tasks.held_out=8", "learner.steps=1"
+    monkeypatch.setitem(JOBS, "cut", Job("Cut", "", lambda data, work: arguments, options=options))
+    record = run_job("cut", DEFAULTS, 0, tmp_path, tmp_path, [])
+    history = History(tmp_path / "cut/defaults-0/history.jsonl")
+    assert [event.round for event in history.events("stop")] == [1]
+    assert max(history.rounds("evaluate")) == record["rounds"] == 3
+    assert {len(scores) for scores in record["before"] + record["after"]} == {8}
