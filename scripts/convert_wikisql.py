@@ -97,7 +97,7 @@ def convert_query(entry: dict[str, Any], sentence: dict[str, Any], name: str, ta
 def write_questions(split: str, entries: list[dict[str, Any]], tables: dict[str, Table]) -> None:
     """Write a seeded sample of the questions about `tables`, and its database."""
     names, rows = {key: f"t{index}" for index, key in enumerate(tables)}, []
-    for entry, sentence in ((entry, one) for entry in entries for one in entry["sentences"]):
+    for entry, sentence in ((group, one) for group in entries for one in group["sentences"]):
         question, key = sentence["original"], sentence["table-id"]
         if key in tables and (sql := convert_query(entry, sentence, names[key], tables[key])):
             rows.append(
