@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import cache
 
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
@@ -39,7 +40,7 @@ def list_input_columns(skill: TextSkill | None) -> tuple[str, ...]:
 class RowRenderer:
     """Renders rows with the columns `names`, of which `sample` shows the content.
 
-    `column` names the input column if it is not the run's.
+    `column` names the input column if it is not the run's. `warn` receives each distinct warning once.
 
     Raises
     ------
@@ -54,7 +55,9 @@ class RowRenderer:
         names: Sequence[str],
         sample: Sequence[Row],
         column: str = "",
+        warn: Callable[[str], None] = lambda line: None,
     ) -> None:
+        self._warn = cache(warn)
         self._recipe, self._skill = recipe, skill
         self._reads_rows = isinstance(skill, PromptAnswer) and not skill.reads_source
         self.columns = self._choose_columns(names, sample, column)
@@ -72,6 +75,10 @@ class RowRenderer:
         text, messages, prefill = self._reader.read_prompt(row)
         try:
             text.encode()
+            if isinstance(self._skill, PromptAnswer) and (
+                task := self._skill.request_row(text, row, self._warn)
+            ):
+                return task_form(self._recipe).prompt(policy.base, task)
             if self._skill is None or not self._reads_rows:
                 return render_input(policy, self._recipe, self._skill, text)
             example = Example(0, text, messages, (), dict(row), prefill)

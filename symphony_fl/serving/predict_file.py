@@ -135,7 +135,14 @@ def predict_file(
     notes: list[str] = []
     survey = _survey_rows(read(notes), source, output.suffix.lower())
     try:
-        renderer = RowRenderer(predictor.recipe, predictor.skill, survey.names, survey.sample, column)
+        renderer = RowRenderer(
+            predictor.recipe,
+            predictor.skill,
+            survey.names,
+            survey.sample,
+            column,
+            lambda line: report(f"warning: {line}"),
+        )
     except DataError as error:
         raise DataError(f"{source}: {error}") from None
     raw, answer, confidence = (

@@ -15,6 +15,7 @@ from shop_database import write_questions, write_shop
 
 import symphony_fl as sf
 from symphony_fl.build.components import build_row_skill
+from symphony_fl.build.learners import recipe_policy
 from symphony_fl.build.preflight import preflight
 from symphony_fl.cli.main import main
 from symphony_fl.config.allowed import Allowed
@@ -27,6 +28,7 @@ from symphony_fl.learning.executors.sql import same_result
 from symphony_fl.learning.executors.sql_guard import SqlError, SqlLimits
 from symphony_fl.learning.skills import SkillError
 from symphony_fl.serving.answer_reader import AnswerReader
+from symphony_fl.serving.input_rows import RowRenderer
 from symphony_fl.sources.databases.answers import run_query
 from symphony_fl.sources.databases.postgres import SNAPSHOT_ROWS, query_server
 from symphony_fl.sources.databases.reading import Reading
@@ -211,6 +213,23 @@ def test_predict_load_and_exports_return_rows(chat_model, tmp_path, monkeypatch)
         )
         with pytest.raises(RecipeError, match="database="):
             sf.load(name)
+
+
+def test_a_row_chooses_its_tables_but_not_its_database(plan, tmp_path):
+    recipe, warnings = plan(write_shop(tmp_path / "shop.db")), []
+    skill, policy = build_row_skill(recipe, recipe.tasks.rows[0], 0), recipe_policy(recipe)
+    row = {"question": "How many?"}
+    renderer = RowRenderer(recipe, skill, list(row), [row], warn=warnings.append)
+
+    def render(**cells):
+        return renderer.render(policy, row | cells).text
+
+    assert "customers" in render(Table="CUSTOMERS") and "orders" not in render(Table="CUSTOMERS")
+    assert "orders" in render() == render(table=None, db="") == render(table=float("nan"))
+    assert not warnings
+    assert render() == render(table=7) == render(table="customers, typo") == render(db="other.db")
+    unknown, unread = warnings
+    assert "'table' names tables that the database lacks" in unknown and "'db' is not read" in unread
 
 
 def test_a_device_takes_a_url_from_its_owner_and_keeps_its_secrets(plan, chat_model, tmp_path):

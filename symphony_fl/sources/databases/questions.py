@@ -9,7 +9,7 @@ from __future__ import annotations
 import ast
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
@@ -94,6 +94,34 @@ def _read_questions(source: RowSource, _: Stamp, schemas: tuple[Schema, ...], re
     return build_row_set(converted, source.template, deduplicate=source.deduplicate)
 
 
+def read_scope(row: Mapping[str, Any], schema: Schema, warn: Callable[[str], None]) -> list[str]:
+    """Return the tables that a row to be answered names. It may be untrusted, so its database is never opened."""
+    columns = _match_columns(list(map(str, row)))
+    cells = {part: row.get(name) for part, name in columns.items()}
+    if _read_text(cells, "database"):
+        warn(
+            f"the column {columns['database']!r} is not read: all answers come from the agent's database; "
+            "choose another with --agent or sf.load(database=...)"
+        )
+    tables = list(map(schema.find_table, _read_tables(cells.get("table"), [schema])))
+    if not all(tables):
+        warn(
+            f"the column {columns['table']!r} names tables that the database lacks; such rows are answered "
+            "from all its tables, so correct the names or the database"
+        )
+        return []
+    return list(dict.fromkeys(table.name for table in tables if table))
+
+
+def _match_columns(names: Sequence[str]) -> dict[str, str]:
+    """Map each part to the first column that has one of its usual names."""
+    return {
+        part: matches[0]
+        for part, wanted in _NAMES.items()
+        if (matches := [name for one in wanted for name in select_names(names, one)])
+    }
+
+
 def _choose_columns(table: Table, source: RowSource) -> dict[str, str]:
     """Map each part (question, sql, result, table, database) that the table has to its column name.
 
@@ -102,11 +130,7 @@ def _choose_columns(table: Table, source: RowSource) -> dict[str, str]:
     names = table.column_names
     if not names:
         raise DataError(f"{table.source}: no usable rows; it is empty or has only a header")
-    columns = {
-        part: matches[0]
-        for part, wanted in _NAMES.items()
-        if (matches := [name for one in wanted for name in select_names(names, one)])
-    }
+    columns = _match_columns(names)
     try:
         if source.prompt:
             columns["question"] = find_column(names, source.prompt, "prompt")

@@ -6,11 +6,12 @@ Levels 1 to 8 are the shapes of generated queries, and level 9 holds the owner's
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, replace
 from functools import cached_property, lru_cache
 from pathlib import Path
 from statistics import fmean
+from typing import Any
 
 import numpy as np
 
@@ -28,7 +29,7 @@ from symphony_fl.sources.databases.files import stamp_database
 from symphony_fl.sources.databases.generator import Draft, Generator, divide_database
 from symphony_fl.sources.databases.invented import invent_database
 from symphony_fl.sources.databases.linking import describe_tables
-from symphony_fl.sources.databases.questions import build_row_set, load_questions
+from symphony_fl.sources.databases.questions import build_row_set, load_questions, read_scope
 from symphony_fl.sources.databases.reading import DEFAULT_READING, Reading
 from symphony_fl.sources.databases.results import describe_result
 from symphony_fl.sources.databases.schema import Schema, load_schema
@@ -202,10 +203,15 @@ class DatabaseSkill(PromptAnswer):
         is_given = self._test is not None or (self.questions and self._rows.find(prompt))
         return bool(is_given) and super().is_held_out(prompt)
 
-    def request(self, text: str) -> Task:
-        """Return a task without an answer for a user's question, with the relevant schema in its prompt."""
+    def request_row(self, text: str, row: Mapping[str, Any], warn: Callable[[str], None]) -> Task | None:
+        """Return the task for a question whose row names its tables, as a row of a test file can."""
+        scope = read_scope(row, self.schema, warn)
+        return self.request(text, scope) if scope else None
+
+    def request(self, text: str, scope: Sequence[str] = ()) -> Task:
+        """Return a task without an answer for a user's question, showing the tables `scope` or the relevant ones."""
         question = " ".join(self.extract_input(text).split())
-        prompt = self._render(describe_tables(self.schema, question), question)
+        prompt = self._render(describe_tables(self.schema, question, scope), question)
         row = {
             "database": self.path,
             "question": question,

@@ -10,7 +10,7 @@ the shared reward have a choice to make within a single skill.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import KW_ONLY, dataclass, field, replace
 from functools import cached_property, partial
@@ -347,6 +347,10 @@ class PromptAnswer:
         """Return a task without an answer for a user's input, rendered by the template like a row."""
         before, after = self.frame
         return Task(self.name, before + self.extract_input(text) + after, "", origin="requested")
+
+    def request_row(self, text: str, row: Mapping[str, Any], warn: Callable[[str], None]) -> Task | None:
+        """Return the task for an input if other cells of its row change it, and `warn` of those that cannot."""
+        return None
 
     def add_context(self, question: str, document: str, *, may_quote: bool) -> tuple[str, str]:
         """Return a request's question with the context that it needs, and the name of any private file it quotes.
