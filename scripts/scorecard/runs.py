@@ -58,7 +58,7 @@ def prepare_job(name: str, data: Path, work: Path) -> dict[str, Any]:
 def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: list[Record]) -> Record:
     """Train or resume one run through Flower, and return its record. A control gets the defaults' rounds and batch."""
     folder, job = work / name / f"{arm}-{seed}".replace(" ", "-"), JOBS[name]
-    earlier = 0.0
+    commit, earlier = name_commit(), 0.0
     if not (folder / "recipe.json").exists():
         overrides = list(job.options)
         if arm != DEFAULTS:
@@ -87,7 +87,7 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
         "job": name,
         "arm": arm,
         "seed": seed,
-        "commit": name_commit(),
+        "commit": commit,
         "rounds": recipe.rounds,
         "minutes": round((earlier + result["seconds"]) / 60, 1),
         "cores": count_cores(),
