@@ -1,9 +1,9 @@
 """Compare self-play on databases with its controls.
 
-    python -m scripts.measure.databases QUESTIONS FOLDER [ARM... key=value...] [--train FILE...] [--seed N] [--rows N]
+    python -m scripts.measure.databases QUESTIONS FOLDER [ARM... key=value...] [--seed N] [--rows N]
 
 QUESTIONS is the scorecard's Spider folder, or has JSON lines with `question`, `sql` and `database`. One agent per
-database, or per file of `--train`, trains through Flower on the defaults of `symphony train`, and never sees these
+database trains through Flower on the defaults of `symphony train`, and never sees these
 questions. Runs in FOLDER are resumed or reused. Without an arm, the finished ones are compared.
 """
 
@@ -66,9 +66,7 @@ def answer(policy: Policy, recipe: Recipe, options: argparse.Namespace, database
 def measure(arm: str, overrides: list[str], folder: Path, options: argparse.Namespace) -> Answers:
     """Train an arm for the default's rounds, and answer. An isolated agent answers about its own database."""
     lines = options.questions.read_text(encoding="utf-8").splitlines()
-    files = options.train or sorted(
-        {str(options.questions.parent / json.loads(one)["database"]) for one in lines}
-    )
+    files = sorted({str(options.questions.parent / json.loads(one)["database"]) for one in lines})
     recipe = plan_training(TrainRequest(files, options.model, overrides=overrides), lambda line: None)
     if arm == "untrained":
         policy = recipe_policy(recipe)
@@ -80,9 +78,7 @@ def measure(arm: str, overrides: list[str], folder: Path, options: argparse.Name
     elif not (folder / "result.json").exists() or read_result(folder)["status"] != "completed":
         sf.resume(folder)
     run, answers = FinishedRun(folder), {}
-    for agent, database in zip(
-        run.agents, files if arm == "isolated" and not options.train else [""], strict=False
-    ):
+    for agent, database in zip(run.agents, files if arm == "isolated" else [""], strict=False):
         answers |= answer(run.policy(agent), run.recipe, options, database)
     return answers
 
@@ -110,7 +106,6 @@ def main() -> None:
     for name in ("questions", "folder"):
         parser.add_argument(name, type=lambda text: Path(text).resolve())
     parser.add_argument("words", nargs="*", metavar="ARM", help="; ".join(ARMS))
-    parser.add_argument("--train", nargs="+")
     parser.add_argument("--model", default="HuggingFaceTB/SmolLM2-135M-Instruct")
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--rows", type=int)
