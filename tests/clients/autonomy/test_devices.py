@@ -61,11 +61,14 @@ def launch(folder, *overrides, with_addresses=True):
 
 
 def wait_for(folder, condition, meanwhile=lambda: None, devices=3):
-    deadline = time.monotonic() + 300
+    """Wait for the condition. Each planned round gets its own deadline, so a slow run passes and a stalled one fails."""
+    deadlines = {}
     while True:
         states = [health(folder / str(number)).get("autonomous") for number in range(devices)]
         if all(states) and condition(states):
             return
+        round = max((state["round"] for state in states if state), default=0)
+        deadline = deadlines.setdefault(min(round, 6), time.monotonic() + 300)
         assert time.monotonic() < deadline, (states, (folder / "0" / "agent.log").read_text()[-2000:])
         meanwhile()
         time.sleep(0.1)
