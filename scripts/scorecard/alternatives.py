@@ -17,6 +17,7 @@ from scripts.scorecard.records import Record
 from symphony_fl.build.components import held_out_tasks
 from symphony_fl.build.learners import recipe_policy
 from symphony_fl.learning.memory.episodes import SOLVED
+from symphony_fl.storage.folders import write_json
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 UNTRAINED_ROWS = 100  # a search with 1.7B parameters takes most of a CPU minute per row
@@ -54,7 +55,10 @@ def tag_linearly(arguments: dict[str, Any]) -> Record:
 
 
 def answer_untrained(model: str, arguments: dict[str, Any]) -> Record:
-    """Answer the first test rows with a base model, and with the prompt and decoding of a run."""
+    """Answer the first test rows with a base model, and with the prompt and decoding of a run.
+
+    Until the last row, the scores are stored beside the test file, and an interrupted call resumes from them.
+    """
     data = arguments["data"] if isinstance(arguments["data"], list) else [arguments["data"]]
     rows = {
         "test": str(arguments["test"]),
@@ -64,14 +68,17 @@ def answer_untrained(model: str, arguments: dict[str, Any]) -> Record:
     recipe = plan_training(TrainRequest(list(map(str, data)), model, rows=rows), lambda line: None)
     policy, tasks = recipe_policy(recipe), held_out_tasks(recipe)[:UNTRAINED_ROWS]
     policy.set(policy.initial(0))
-    scores: list[float] = []
-    for start in range(0, len(tasks), REPORT_EVERY):
+    progress = arguments["test"].with_suffix(".scores.json")
+    scores: list[float] = json.loads(progress.read_bytes()) if progress.exists() else []
+    for start in range(len(scores), len(tasks), REPORT_EVERY):
         part = tasks[start : start + REPORT_EVERY]
         answers = answer_tasks(policy, recipe, part, recipe.learner.max_new_tokens)
         scores += answers.scores
+        write_json(progress, scores)
         for task, answer in answers.list_rows():
             print(f"{answer.score:.2f} {task.prompt[-100:]!r}: {answer.text!r}")
         print(f"{len(scores)} of {len(tasks)} rows are answered", flush=True)
+    progress.unlink()
     return _record_outcomes(score >= SOLVED for score in scores)
 
 

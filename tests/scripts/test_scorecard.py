@@ -152,7 +152,10 @@ def test_an_untrained_model_is_scored_in_the_order_of_the_test_file(tmp_path, mo
     )
     (test := tmp_path / "test.csv").write_text("prompt,fact\nA?,easy\nLonger?,hard\nC?,easy\nD?,easy\n")
     arguments = {"data": write_facts(tmp_path)[0], "test": test, "reward": [f"{tmp_path}/judge.py:score"]}
-    assert answer_untrained(save_chat_model(tmp_path / "model", "smollm2"), arguments) == {"after": ["1011"]}
+    model = save_chat_model(tmp_path / "model", "smollm2")
+    (tmp_path / "test.scores.json").write_text("[0, 1, 0]")  # of an interrupted call
+    assert answer_untrained(model, arguments) == {"after": ["0101"]}
+    assert answer_untrained(model, arguments) == {"after": ["1011"]}
 
 
 def test_missing_data_is_named(tmp_path):
