@@ -61,7 +61,7 @@ def launch(folder, *overrides, with_addresses=True):
 
 
 def wait_for(folder, condition, meanwhile=lambda: None, devices=3):
-    """Wait for the condition. Each planned round gets its own deadline, so a slow run passes and a stalled one fails."""
+    """Wait for the condition. Each planned round has its own deadline, so a slow run passes and a stall fails."""
     deadlines = {}
     while True:
         states = [health(folder / str(number)).get("autonomous") for number in range(devices)]
