@@ -63,7 +63,7 @@ def pytest_make_collect_report(collector):
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item):
-    with loopback_only() if item.get_closest_marker("quic") else nullcontext():
+    with loopback_only() if item.get_closest_marker("loopback") else nullcontext():
         return (yield)
 
 

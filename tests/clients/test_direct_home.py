@@ -19,7 +19,7 @@ from symphony_fl.config.recipe import load_recipe
 from symphony_fl.mesh import endpoint
 from symphony_fl.mesh.endpoint import Endpoint
 
-pytestmark = pytest.mark.quic
+pytestmark = pytest.mark.loopback
 
 pytest.importorskip("iroh")
 

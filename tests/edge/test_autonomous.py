@@ -8,7 +8,7 @@ from autonomous_network import AutonomousNetwork, can_partition
 from symphony_fl.edge.stop_order import issue_stop
 
 pytest.importorskip("iroh")
-pytestmark = [pytest.mark.slow, pytest.mark.quic]
+pytestmark = [pytest.mark.slow, pytest.mark.loopback]
 SMALL = "learner.steps=2 tasks.held_out=4 tasks.evaluate_every=10 strategy.peer_timeout=8".split()
 
 

@@ -14,7 +14,7 @@ from symphony_fl.serving.device_network import LiveRun
 from symphony_fl.society.requirements import Requirements
 
 pytest.importorskip("iroh")
-pytestmark = [pytest.mark.quic, pytest.mark.integration]
+pytestmark = [pytest.mark.loopback, pytest.mark.integration]
 SMALL = """
     strategy.open_ended=true strategy.peer_timeout=6 learner.steps=1 learner.samples=4 tasks.held_out=2 selfplay=none
     tasks.evaluate_every=2 ledger=true requests=true agents=3 guests.most=1

@@ -14,7 +14,7 @@ from edge_processes import Behind, Loopback
 from symphony_fl.edge.device import health
 
 pytest.importorskip("iroh")
-pytestmark = [pytest.mark.slow, pytest.mark.quic]
+pytestmark = [pytest.mark.slow, pytest.mark.loopback]
 AGENTS = 3
 FEW = (f"agents={AGENTS}", "rounds=4", "tasks.evaluate_every=2", "learner.prompts=8", "learner.samples=8")
 

@@ -8,11 +8,13 @@ import subprocess
 import sys
 import tempfile
 from contextlib import ExitStack
+from pathlib import Path
 
 import pytest
 from in_this_process import run_here
 from kill_all import kill_all
 from simulation_tree import Tree, await_it
+from stock_flower import disable_cloud_detection
 
 from symphony_fl.cli.main import main
 
@@ -64,6 +66,7 @@ def test_unusable_clusters_are_rejected_up_front(address, variables, options, er
 
 
 @pytest.mark.slow
+@pytest.mark.loopback
 def test_agents_run_on_both_nodes_and_give_the_local_result(tmp_path):
     port, log = find_free_port(), tmp_path / "cluster.log"
     variables = os.environ | {
@@ -75,9 +78,10 @@ def test_agents_run_on_both_nodes_and_give_the_local_result(tmp_path):
     (tmp_path / "record_nodes.py").write_text(RECORD_NODES)
     with ExitStack() as stack:
         folder = stack.enter_context(tempfile.TemporaryDirectory(dir="/tmp", ignore_cleanup_errors=True))
+        disable_cloud_detection(Path(folder))
         cluster = subprocess.Popen(
             [sys.executable, "-c", START_CLUSTER, str(port)],
-            env=variables | {"RAY_TMPDIR": folder},
+            env=variables | {"HOME": folder, "RAY_TMPDIR": folder},
             stdin=subprocess.PIPE,
             stdout=stack.enter_context(log.open("w")),
             stderr=subprocess.STDOUT,

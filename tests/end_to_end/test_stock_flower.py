@@ -14,7 +14,7 @@ from clients.home.home import Home
 from symphony_fl.cli.main import main
 from symphony_fl.edge.device import free_port
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.loopback]
 SHORT = 'num-server-rounds=1 overrides="learner.steps=1 tasks.held_out=2 tracking.plots=false"'
 
 

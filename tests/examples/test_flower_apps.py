@@ -18,6 +18,7 @@ from peft import AutoPeftModelForCausalLM
 from random_models import character_tokenizer, save_random_model
 from stock_flower import StockFlower, open_flower
 
+pytestmark = pytest.mark.loopback
 publish = import_module("flwr.cli.app_cmd.publish")  # the package has a function of this name
 CNN, TRL = ROOT / "examples" / "flower-cnn", ROOT / "examples" / "flower-trl"
 

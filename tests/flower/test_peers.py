@@ -25,7 +25,7 @@ from symphony_fl.flower.app_folder import run_server_app
 from symphony_fl.mesh.invitations import parse_invitation
 
 pytest.importorskip("iroh")
-pytestmark = pytest.mark.quic
+pytestmark = pytest.mark.loopback
 ROOT = Path(__file__).resolve().parents[2]
 RUN_CONFIG = {"step.size": 0.5}
 

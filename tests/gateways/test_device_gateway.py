@@ -24,7 +24,7 @@ from symphony_fl.gateways.server import configured
 from symphony_fl.learning.feedback.store import FILE, FeedbackStore
 from symphony_fl.learning.skills import SKILLS
 
-pytestmark = [pytest.mark.integration, pytest.mark.quic]
+pytestmark = [pytest.mark.integration, pytest.mark.loopback]
 SETTINGS = """
     agents=3 rounds=1 topology=full exchange.transport=iroh ledger=true requests=true model.name=smollm2
     tasks.skills=[talk] tasks.split=all tasks.prompt=chat learner.steps=1 learner.prompts=1 learner.samples=2

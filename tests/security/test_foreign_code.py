@@ -31,6 +31,7 @@ from clients.device.supernode import NO_FAB, InstalledAppOnly
 from symphony_fl.edge.refused_runs import read_refused_runs
 from symphony_fl.edge.status import device_status
 
+pytestmark = pytest.mark.loopback
 PYPROJECT = Path(__file__).parents[2] / "pyproject.toml"
 
 

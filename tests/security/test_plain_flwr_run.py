@@ -12,23 +12,22 @@ import psutil
 import pytest
 from simulation_tree import Tree, await_it
 
-from symphony_fl.edge.device import free_port
+from symphony_fl.edge.device import FLOWER, free_port
 
 ROOT = Path(__file__).resolve().parents[2]
 RAY = {"gcs_server", "raylet", "flwr-simulation"}
 
 
 @pytest.mark.slow
+@pytest.mark.loopback
 @pytest.mark.skipif(not sys.platform.startswith("linux"), reason="reads /proc")
 def test_plain_flwr_run_protects_ray_as_well(tmp_path: Path) -> None:
     home, output = tmp_path / "home", tmp_path / "output.txt"
     surroundings = {name: value for name, value in os.environ.items() if not name.startswith("RAY_")}
-    surroundings |= {
+    surroundings |= FLOWER | {
         "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
         "FLWR_HOME": str(tmp_path / "flwr"),
         "FLWR_LOCAL_SUPERLINK_HTTP_API_PORT": str(free_port()),
-        "FLWR_DISABLE_RUNTIME_DEPENDENCY_INSTALLATION": "1",
-        "FLWR_TELEMETRY_ENABLED": "0",
         "SYMPHONY_HOME": str(home),
     }
     settings = "agents=2 rounds=500 learner.steps=1 tasks.evaluate_every=500 tasks.held_out=1"
@@ -62,6 +61,8 @@ def test_plain_flwr_run_protects_ray_as_well(tmp_path: Path) -> None:
         assert RAY <= {name for name, _, _ in found}
         assert {address for _, address, _ in found} == {"127.0.0.1"}, sorted(found)
         raylet = tree.named("raylet").environ()
+        # The namespace has no other address to listen on, so check the setting as well.
+        assert raylet["RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER"] == "0"
         assert raylet["RAY_AUTH_MODE"] == "token" and len(raylet["RAY_AUTH_TOKEN"]) == 64
         assert not any(raylet["RAY_AUTH_TOKEN"] in command for command in tree.commands)
     finally:

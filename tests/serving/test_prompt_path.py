@@ -38,7 +38,7 @@ from symphony_fl.gateways.app import create_app, parts_of
 from symphony_fl.learning.skills import SKILLS
 from symphony_fl.storage.folders import home_folder
 
-pytestmark = pytest.mark.quic
+pytestmark = pytest.mark.loopback
 
 
 def assert_same_accuracy(run: Trained, folder: Path) -> None:

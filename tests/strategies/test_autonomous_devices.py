@@ -22,7 +22,7 @@ from symphony_fl.launch.run_directory import load_resumed_recipe, prepare_folder
 from symphony_fl.metrics.history import History
 
 pytest.importorskip("iroh")
-pytestmark = [pytest.mark.slow, pytest.mark.quic]
+pytestmark = [pytest.mark.slow, pytest.mark.loopback]
 SMALL = (
     "strategy.peer_timeout=6 learner.steps=1 learner.samples=4 tasks.held_out=2 tracking.plots=false".split()
 )

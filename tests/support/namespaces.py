@@ -1,4 +1,4 @@
-"""A network namespace with only loopback, in which iroh cannot ask a router for a port mapping.
+"""A network namespace with only loopback, from which iroh, Flower and Ray reach no router or outside service.
 
 It needs Linux and CAP_SYS_ADMIN. A process reuses one namespace, because iroh's threads stay in the one they began in.
 """

@@ -23,6 +23,11 @@ from symphony_fl.edge.device import FLOWER, free_port
 HAS_GRPC_FLEET = Version(version("flwr")) < Version("1.40")
 
 
+def disable_cloud_detection(home: Path) -> None:
+    """Without this file in HOME, Ray queries the cloud providers' metadata services, even with usage statistics off."""
+    (home / "ray_bootstrap_config.yaml").write_text("provider: {type: local}\n")
+
+
 class StockFlower:
     def __init__(self, home: Path) -> None:
         self.home, self.port = home, free_port()
@@ -41,8 +46,7 @@ class StockFlower:
             "RAY_raylet_start_wait_time_s": "180",
             "RAY_worker_niceness": "0",
         }
-        # Without this file Ray queries the cloud providers' metadata services, even with usage statistics off.
-        (home / "ray_bootstrap_config.yaml").write_text("provider: {type: local}\n")
+        disable_cloud_detection(home)
         (home / "config.toml").write_text(
             f'[superlink]\ndefault = "test"\n[superlink.test]\naddress = "127.0.0.1:{self.port}"\ninsecure = true\n'
         )
@@ -74,7 +78,10 @@ class StockFlower:
 
 
 def kill_tree(process: psutil.Process) -> None:
-    family = [process, *process.children(recursive=True)] if process.is_running() else []
+    try:
+        family = [process, *process.children(recursive=True)]
+    except psutil.NoSuchProcess:
+        return
     for member in family:
         with suppress(psutil.NoSuchProcess):
             member.kill()

@@ -27,7 +27,7 @@ from symphony_fl.training import shared_task
 from symphony_fl.training.plan import TrainRequest
 
 pytest.importorskip("iroh")
-pytestmark = pytest.mark.quic
+pytestmark = pytest.mark.loopback
 LOCAL = ["--direct", "127.0.0.1:0"]
 KEY = bytes(32)
 

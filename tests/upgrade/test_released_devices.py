@@ -15,7 +15,7 @@ from symphony_fl.launch.autonomous_state import read_autonomous_state
 from symphony_fl.launch.run_directory import load_resumed_recipe
 from symphony_fl.storage.versions import read_result
 
-pytestmark = [pytest.mark.quic, pytest.mark.parametrize("release", ["b85a6fcd", "0.3"])]
+pytestmark = [pytest.mark.loopback, pytest.mark.parametrize("release", ["b85a6fcd", "0.3"])]
 
 
 def test_a_backlog_keeps_its_reports(unpack, release):

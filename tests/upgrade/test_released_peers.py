@@ -24,7 +24,7 @@ from symphony_fl.mesh.invitations import parse_invitation
 from symphony_fl.mesh.joining import Joiner
 
 
-@pytest.mark.quic
+@pytest.mark.loopback
 @pytest.mark.integration
 def test_interrupted_peers_resume_to_the_same_weights(unpack):
     folder = unpack("0.3", "peers")
@@ -36,7 +36,7 @@ def test_interrupted_peers_resume_to_the_same_weights(unpack):
         assert "missed" in result.warnings[0]
 
 
-@pytest.mark.quic
+@pytest.mark.loopback
 @pytest.mark.integration
 def test_peers_that_lost_their_ports_meet_through_a_new_invitation(unpack):
     folder, invitations = unpack("0.3", "peers"), queue.Queue()
@@ -52,7 +52,7 @@ def test_peers_that_lost_their_ports_meet_through_a_new_invitation(unpack):
     assert [rounds.missed for rounds in second.members.values()] == [0, 0]
 
 
-@pytest.mark.quic
+@pytest.mark.loopback
 @pytest.mark.integration
 def test_a_peer_resumed_in_the_same_process_keeps_its_port(tmp_path):
     ports = set()

@@ -23,7 +23,7 @@ from symphony_fl.requests.payload import Question
 from symphony_fl.society.requirements import Requirements
 from symphony_fl.storage.private import EdgeError
 
-pytestmark = pytest.mark.quic
+pytestmark = pytest.mark.loopback
 
 pytest.importorskip("iroh")
 SMALL = "agents=3 rounds=6 strategy.peer_timeout=6 learner.steps=1 learner.samples=4 tasks.held_out=2".split()

@@ -24,7 +24,7 @@ from symphony_fl.edge.status import device_lines
 from symphony_fl.learning.skills import SKILLS
 from symphony_fl.storage.best_adapter import LAST_ADAPTER
 
-pytestmark = pytest.mark.quic
+pytestmark = pytest.mark.loopback
 PRIVATE = [
     *"rounds=9 selfplay=none tasks.skills=[mine]".split(),
     "tasks.rows=[{name: mine, source: /elsewhere.csv}]",

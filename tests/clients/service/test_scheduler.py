@@ -17,7 +17,7 @@ from symphony_fl.exchange.flat import digest
 from symphony_fl.learning.model import adapters, base_model
 from symphony_fl.requests.payload import Question
 
-pytestmark = pytest.mark.quic
+pytestmark = pytest.mark.loopback
 
 
 @pytest.fixture

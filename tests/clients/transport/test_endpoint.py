@@ -26,7 +26,7 @@ from symphony_fl.mesh.endpoint import ALPN, Endpoint, EndpointError, open_device
 from symphony_fl.mesh.mail_handler import Destination
 from symphony_fl.refusals import Refusal
 
-pytestmark = pytest.mark.quic
+pytestmark = pytest.mark.loopback
 
 iroh = pytest.importorskip("iroh")
 RUN = bytes(16)

@@ -6,7 +6,7 @@ import pytest
 
 from symphony_fl.mesh.endpoint import Endpoint
 
-pytestmark = pytest.mark.quic
+pytestmark = pytest.mark.loopback
 ffi = pytest.importorskip("iroh.iroh_ffi")
 
 

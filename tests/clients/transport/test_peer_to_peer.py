@@ -16,7 +16,7 @@ from symphony_fl.cli.main import main
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, load_recipe
 
-pytestmark = pytest.mark.quic
+pytestmark = pytest.mark.loopback
 
 pytest.importorskip("iroh")
 AGENTS, ROUNDS = 4, 3

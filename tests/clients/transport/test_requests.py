@@ -20,7 +20,7 @@ from symphony_fl.requests.payload import Question, read_answer
 from symphony_fl.society.requirements import Requirements
 from symphony_fl.storage.private import EdgeError
 
-pytestmark = pytest.mark.quic
+pytestmark = pytest.mark.loopback
 
 AGENTS = 3
 OPTIONS = (

@@ -23,7 +23,7 @@ from symphony_fl.society.ledger.challenges import solve
 from symphony_fl.society.ledger.copies import read_copies
 from symphony_fl.society.ledger.records import EndorsementRecord, decode
 
-pytestmark = pytest.mark.quic
+pytestmark = pytest.mark.loopback
 
 pytest.importorskip("iroh")
 RECIPE = load_recipe("smoke", ("agents=2", "learner.steps=0", "exchange.transport=iroh", "ledger=true"))

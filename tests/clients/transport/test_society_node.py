@@ -27,7 +27,7 @@ from symphony_fl.society.member import Member
 from symphony_fl.society.requirements import Requirements
 from symphony_fl.society.routing.lin_ucb import LinUCB
 
-pytestmark = pytest.mark.quic
+pytestmark = pytest.mark.loopback
 
 pytest.importorskip("iroh")
 SKILLS = ("add", "sort", "reverse", "max", "min")
