@@ -10,12 +10,20 @@ from pathlib import Path
 
 import psutil
 import pytest
-from simulation_tree import Tree, await_it
+from simulation_tree import WAIT_SECONDS, Tree, await_it
+from stock_flower import kill_tree
 
 from symphony_fl.edge.device import FLOWER, free_port
 
 ROOT = Path(__file__).resolve().parents[2]
 RAY = {"gcs_server", "raylet", "flwr-simulation"}
+# `flwr` kills a SuperLink that needs over 15 s to start, as on a busy machine, and has no option for this.
+PATIENT_FLWR = f"""
+from flwr.cli import local_superlink
+from flwr.cli.app import app
+local_superlink.LOCAL_SUPERLINK_STARTUP_TIMEOUT = local_superlink.CONTROL_API_PROBE_TIMEOUT = {WAIT_SECONDS}
+app()
+"""
 
 
 @pytest.mark.slow
@@ -31,7 +39,8 @@ def test_plain_flwr_run_protects_ray_as_well(tmp_path: Path) -> None:
         "SYMPHONY_HOME": str(home),
     }
     settings = "agents=2 rounds=500 learner.steps=1 tasks.evaluate_every=500 tasks.held_out=1"
-    command = ["flwr", "run", ".", "--stream", "--run-config", f'recipe="smoke" overrides="{settings}"']
+    command = [sys.executable, "-P", "-c", PATIENT_FLWR, "run", ".", "--stream"]
+    command += ["--run-config", f'recipe="smoke" overrides="{settings}"']
     command += ["--federation-config", "num-supernodes=2 client-resources-num-cpus=1"]
     with output.open("wb") as file:
         process = subprocess.Popen(
@@ -68,10 +77,8 @@ def test_plain_flwr_run_protects_ray_as_well(tmp_path: Path) -> None:
     finally:
         process.send_signal(signal.SIGINT)
         process.wait(60)
-        family = [] if superlink is None else [superlink, *superlink.children(recursive=True)]
-        for member in reversed(family):
-            member.kill()
-        psutil.wait_procs(family, timeout=30)
+        if superlink is not None:
+            kill_tree(superlink)
 
 
 def _superlink(surroundings: dict[str, str]) -> psutil.Process | None:
