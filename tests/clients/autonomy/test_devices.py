@@ -26,7 +26,8 @@ from symphony_fl.storage.private import EdgeError
 pytestmark = pytest.mark.loopback
 
 pytest.importorskip("iroh")
-SMALL = "agents=3 rounds=6 strategy.peer_timeout=6 learner.steps=1 learner.samples=4 tasks.held_out=2".split()
+ROUNDS = 6
+SMALL = f"agents=3 rounds={ROUNDS} strategy.peer_timeout=6 learner.steps=1 learner.samples=4 tasks.held_out=2".split()
 
 
 @pytest.fixture
@@ -68,7 +69,7 @@ def wait_for(folder, condition, meanwhile=lambda: None, devices=3):
         if all(states) and condition(states):
             return
         round = max((state["round"] for state in states if state), default=0)
-        deadline = deadlines.setdefault(min(round, 6), time.monotonic() + 300)
+        deadline = deadlines.setdefault(min(round, ROUNDS), time.monotonic() + 300)
         assert time.monotonic() < deadline, (states, (folder / "0" / "agent.log").read_text()[-2000:])
         meanwhile()
         time.sleep(0.1)
