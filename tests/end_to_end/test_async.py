@@ -44,7 +44,7 @@ def test_each_agent_at_its_own_pace_and_everything_booked_once(play: Run, tmp_pa
     assert any(event["metrics"].get("staleness", 0) > 0 for event in events), "no agent was out of step"
 
 
-@pytest.mark.slow
+@pytest.mark.weekly
 def test_the_same_recipe_and_seed_give_the_same_adapters(run: Run, play: Run) -> None:
     first, second = run("smoke", *SPEEDS, folder="first"), play("smoke", *SPEEDS, folder="second")
     assert (

@@ -93,8 +93,8 @@ def test_killed_while_agents_learn_and_resumed(play: Run, tmp_path: Path, taught
     assert resumed["accuracy_after"] == calm["accuracy_after"]
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("architecture", ["gpt2", *map(weekly, ("qwen2", "gemma", "phi"))])
+@pytest.mark.weekly
+@pytest.mark.parametrize("architecture", ["gpt2", "qwen2", "gemma", "phi"])
 def test_other_architectures_run_and_resume(play: Run, tmp_path: Path, architecture: str) -> None:
     """Small random models: of 256 guesses at one letter a few are right, and an adapter learns from these."""
     context = {"n_positions" if architecture == "gpt2" else "max_position_embeddings": 256}
@@ -194,8 +194,8 @@ def test_the_adapters_are_those_of_a_run_through_flower(
         assert here[name] == through[name], name
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("first", ["flower", weekly("in-process")])
+@pytest.mark.weekly
+@pytest.mark.parametrize("first", ["flower", "in-process"])
 def test_begun_in_one_way_and_resumed_in_the_other(play: Run, tmp_path: Path, first: str) -> None:
     overrides = ("rounds=12", "tasks.evaluate_every=12", NO_PLOTS)
     calm = play("smoke", *overrides, folder="calm")

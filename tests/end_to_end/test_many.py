@@ -14,7 +14,7 @@ from symphony_fl.benchmarks.relay import figures, row, still_recipe
 Run = Callable[..., dict[str, Any]]
 
 
-@pytest.mark.slow
+@pytest.mark.weekly
 def test_agents_that_share_nodes_end_as_those_that_do_not(run: Run, play: Run) -> None:
     settings = ("agents=5", "learner.steps=1", "exchange.encryption=edge")
     apart = play("smoke", *settings, folder="apart")

@@ -47,7 +47,7 @@ def _check(result: api.Result) -> None:
     assert len(result.plot().axes) == 2
 
 
-@pytest.mark.integration
+@pytest.mark.weekly
 def test_through_flower_it_is_the_same(symphony_home: Path) -> None:
     here = api.run(MINE, in_process=True, progress=None)
     through = api.run(MINE, progress=None)

@@ -38,8 +38,8 @@ def _app(folder: Path, late: int) -> tuple[Path, Path]:
     return app, tries
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("late", [1, pytest.param(2, marks=pytest.mark.weekly)])
+@pytest.mark.weekly
+@pytest.mark.parametrize("late", [1, 2])
 def test_ray_that_is_late_is_started_once_more(symphony_home: Path, tmp_path: Path, late: int) -> None:
     app, tries = _app(tmp_path, late)
     recipe = check_recipe(load_recipe("smoke", ["rounds=1"]))
