@@ -72,7 +72,8 @@ def test_killing_agent_proxy_and_superlink_does_not_change_the_result(
     assert done.wait(timeout=300) == 0, loopback.said()
     found = json.loads(result.read_text())
     assert found["adapter_digests"] == _calm(tmp_path), "nothing was lost, nothing was counted twice"
-    assert found["refused"] == {} and found["rounds"] == ROUNDS
+    assert found["rounds"] == ROUNDS
+    assert set(found["refused"]) <= {"replayed"}, "unconfirmed mail is delivered again"
     assert "agent exited (signal 9)" in (loopback.folder / "d0.txt").read_text()
     said = (loopback.folder / "network.txt").read_text()
     assert "superlink exited (signal 9)" in said and "proxy exited (signal 9)" in said
@@ -87,7 +88,8 @@ def test_a_killed_supernode_resumes_with_its_agents_state(loopback: Loopback, tm
     loopback.kill("d1", "clients.device.supernode")
     assert done.wait(timeout=400) == 0, loopback.said()
     found = json.loads(result.read_text())
-    assert found["rounds"] == 30 and found["refused"] == {}
+    assert found["rounds"] == 30
+    assert set(found["refused"]) <= {"replayed"}, "unconfirmed mail is delivered again"
     assert "Flower's exit code 305" in (loopback.folder / "d1.txt").read_text()
     for number in (0, 1):
         state = Home(loopback.device(number) / "homes" / "second").load()

@@ -111,7 +111,8 @@ def test_an_asynchronous_run_survives_a_kill_and_a_minute_of_absence(
     found = _end(loopback, result)
     own = found["own_rounds"]
     print(own, ahead, found["fallback"])
-    assert sum(own.values()) == AGENTS * rounds and found["refused"] == {}
+    assert sum(own.values()) == AGENTS * rounds
+    assert set(found["refused"]) <= {"replayed"}, "unconfirmed mail is delivered again"
     assert own["1"] > done[1] + 1 and own["2"] > done[2] + 1, (own, done)
     assert len(found["adapter_digests"]) == AGENTS, "all were evaluated at the end"
     assert int(str(ahead["rounds_ahead"])) > 0, "between messages agents work ahead"
