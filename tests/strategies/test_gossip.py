@@ -128,8 +128,9 @@ def test_a_round_waits_for_who_has_just_gone_but_only_once(
         asked(6)
 
 
+@pytest.mark.parametrize(("lost_round", "repeated"), [(1, {}), (2, {"0/1/0": b"0 in 1"})])
 def test_envelopes_of_a_lost_reply_are_delivered_after_all(
-    network: tuple[Agents, Roster, Recorder],
+    network: tuple[Agents, Roster, Recorder], lost_round: int, repeated: dict[str, bytes]
 ) -> None:
     agents, roster, recorder = network
     gossip = Gossip(build_topology("full", 2), roster, recorder, finished=0)
@@ -141,9 +142,9 @@ def test_envelopes_of_a_lost_reply_are_delivered_after_all(
             agent = NODES[message.metadata.dst_node_id]
             mail[agent].append(unpack_envelopes(message.content, MAIL))
             reply = agents.train(message, number)
-            lost = agent == 1 and number == 1  # the node died: Flower answers for it
+            lost = agent == 1 and number == lost_round  # the node died: Flower answers for it
             replies.append(Message(Error(5, "gone"), reply_to=message) if lost else reply)
         gossip.aggregate_train(number, replies)
     assert agents.greeted == [0, 1, 1]
     assert mail[0] == [{}, {"1/1/0": b"1 in 1"}, {"1/2/0": b"1 in 2"}]
-    assert mail[1] == [{}, {"0/1/0": b"0 in 1"}, {"0/2/0": b"0 in 2"}], "what it had in round 1 was nothing"
+    assert mail[1] == [{}, {"0/1/0": b"0 in 1"}, {**repeated, "0/2/0": b"0 in 2"}]
