@@ -86,7 +86,7 @@ def test_agents_run_on_both_nodes_and_give_the_local_result(tmp_path):
             stdout=stack.enter_context(log.open("w")),
             stderr=subprocess.STDOUT,
         )
-        stack.callback(lambda: cluster.poll() is None and kill_all(cluster))
+        stack.callback(kill_all, cluster)
         await_it(Tree(cluster.pid), lambda: "cluster ready" in log.read_text(), cluster, log)
         command = [sys.executable, "-m", "symphony_fl.cli.main", "run", "smoke", *SMALL]
         command += [f"plugins=[{tmp_path / 'record_nodes.py'}]", "--run-dir", str(tmp_path / "run")]

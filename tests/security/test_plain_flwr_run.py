@@ -10,8 +10,8 @@ from pathlib import Path
 
 import psutil
 import pytest
+from kill_all import kill_all
 from simulation_tree import WAIT_SECONDS, Tree, await_it
-from stock_flower import kill_tree
 
 from symphony_fl.edge.device import FLOWER, free_port
 
@@ -78,7 +78,7 @@ def test_plain_flwr_run_protects_ray_as_well(tmp_path: Path) -> None:
         process.send_signal(signal.SIGINT)
         process.wait(60)
         if superlink is not None:
-            kill_tree(superlink)
+            kill_all(superlink)
 
 
 def _superlink(surroundings: dict[str, str]) -> psutil.Process | None:

@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
-import os
-import signal
 import subprocess
+from contextlib import suppress
 
 import psutil
 
 
-def kill_all(process: subprocess.Popen[bytes]) -> None:
-    """SIGKILL to all of them, as when a machine loses power."""
-    family = [psutil.Process(process.pid), *psutil.Process(process.pid).children(recursive=True)]
-    for member in family:
-        try:
-            os.kill(member.pid, signal.SIGKILL)
-        except ProcessLookupError:
-            continue
-    process.wait()
-    psutil.wait_procs(family, timeout=30)
+def kill_all(process: subprocess.Popen[bytes] | psutil.Process) -> None:
+    """SIGKILL to all of them, as when a machine loses power. The command may have ended already."""
+    children = []
+    with suppress(psutil.NoSuchProcess):
+        root = process if isinstance(process, psutil.Process) else psutil.Process(process.pid)
+        children = root.children(recursive=True)
+    for member in (process, *children):
+        with suppress(psutil.NoSuchProcess):
+            member.kill()
+    if isinstance(process, psutil.Process):
+        psutil.wait_procs([process], timeout=30)
+    else:
+        process.wait()  # psutil would consume the exit status
+    psutil.wait_procs(children, timeout=30)

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import httpx
 import psutil
+from kill_all import kill_all
 from packaging.version import Version
 
 from symphony_fl.edge.device import FLOWER, free_port
@@ -77,17 +78,6 @@ class StockFlower:
         return result.stdout + result.stderr
 
 
-def kill_tree(process: psutil.Process) -> None:
-    try:
-        family = [process, *process.children(recursive=True)]
-    except psutil.NoSuchProcess:
-        return
-    for member in family:
-        with suppress(psutil.NoSuchProcess):
-            member.kill()
-    psutil.wait_procs(family, timeout=10)
-
-
 @contextmanager
 def open_flower() -> Iterator[StockFlower]:
     with tempfile.TemporaryDirectory(dir="/tmp") as home:  # Ray's socket paths must be short
@@ -96,4 +86,4 @@ def open_flower() -> Iterator[StockFlower]:
             yield flower
         finally:
             for process in reversed(flower.processes):
-                kill_tree(process)
+                kill_all(process)
