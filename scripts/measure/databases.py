@@ -23,6 +23,7 @@ from scripts.scorecard.jobs import prepare_spider
 from symphony_fl.build.components import build_row_skill
 from symphony_fl.build.learners import recipe_policy
 from symphony_fl.config.options import Recipe
+from symphony_fl.config.resources import Resources
 from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.skills.base import MIN_SUPPORT
@@ -69,7 +70,7 @@ def measure(arm: str, overrides: list[str], folder: Path, options: argparse.Name
     files = sorted({str(options.questions.parent / json.loads(one)["database"]) for one in lines})
     recipe = plan_training(TrainRequest(files, options.model, overrides=overrides), lambda line: None)
     if arm == "untrained":
-        policy = recipe_policy(recipe)
+        policy = recipe_policy(recipe, resources=Resources(at_once=1))
         policy.set(policy.initial(options.seed))
         return answer(policy, recipe, options)
     if not (folder / "recipe.json").exists():

@@ -16,6 +16,7 @@ from clients.agents.greedy_answers import answer_tasks
 from scripts.scorecard.records import Record
 from symphony_fl.build.components import held_out_tasks
 from symphony_fl.build.learners import recipe_policy
+from symphony_fl.config.resources import Resources
 from symphony_fl.learning.memory.episodes import SOLVED
 from symphony_fl.storage.folders import write_json
 from symphony_fl.training.plan import TrainRequest, plan_training
@@ -66,7 +67,8 @@ def answer_untrained(model: str, arguments: dict[str, Any]) -> Record:
         "rewards": arguments.get("reward"),
     }
     recipe = plan_training(TrainRequest(list(map(str, data)), model, rows=rows), lambda line: None)
-    policy, tasks = recipe_policy(recipe), held_out_tasks(recipe)[:UNTRAINED_ROWS]
+    policy = recipe_policy(recipe, resources=Resources(at_once=1))  # no other agent shares the machine
+    tasks = held_out_tasks(recipe)[:UNTRAINED_ROWS]
     policy.set(policy.initial(0))
     progress = arguments["test"].with_suffix(".scores.json")
     scores: list[float] = json.loads(progress.read_bytes()) if progress.exists() else []
