@@ -110,10 +110,10 @@ def test_a_device_remembers_its_budget_and_its_spending(tmp_path):
     assert update_budget(device).required_unit is None and not list(tmp_path.iterdir())
     update_budget(replace(device, epsilon=3, privacy_unit="patient"))
     assert charge_step(tmp_path, "run", 2.0, 1.0, 8, 1e-5)
-    assert update_budget(device).describe() == "epsilon 2.17 of 3 per patient spent, delta 1e-05"
+    assert update_budget(device).describe() == "epsilon 1.99 of 3 per patient spent, delta 1e-05"
     with pytest.raises(EdgeError, match="counted per patient"):
         update_budget(replace(device, privacy_unit="visit"))
-    assert update_budget(replace(device, epsilon=0)).describe() == "epsilon 2.17 spent, delta 1e-05"
+    assert update_budget(replace(device, epsilon=0)).describe() == "epsilon 1.99 spent, delta 1e-05"
 
 
 @pytest.mark.integration

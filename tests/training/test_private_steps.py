@@ -15,7 +15,12 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import load_base
 from symphony_fl.learning.model.modules.module_forward import name_cache_argument
 from symphony_fl.learning.privacy import learner as private
-from symphony_fl.learning.privacy.accounting import Steps, calibrate_noise, compute_epsilon
+from symphony_fl.learning.privacy.accounting import (
+    Steps,
+    calibrate_noise,
+    compute_epsilon,
+    compute_renyi_epsilon,
+)
 from symphony_fl.learning.privacy.budget import Budget, charge_step, read_budget, write_budget
 from symphony_fl.learning.privacy.mechanism import SecretGenerator, compute_noisy_sum
 from symphony_fl.learning.privacy.targets import TargetGradients
@@ -140,12 +145,42 @@ def test_sampling_and_noise_have_their_distributions():
     assert float(((total - 1).abs() > 6).float().mean()) == pytest.approx(0.0455, abs=0.003)
 
 
-def test_calibrated_noise_is_the_least_that_opacus_accepts():
-    from opacus.accountants import RDPAccountant
+@pytest.mark.parametrize(("epsilon", "rate", "steps"), [(3, 0.05, 40), (8, 0.02, 24), (1, 0.25, 24)])
+def test_calibrated_noise_is_the_least_that_opacus_accepts(epsilon, rate, steps):
+    from opacus.accountants import PRVAccountant
 
-    accountant, noise = RDPAccountant(), calibrate_noise(3, 0.05, 40)
-    accountant.history = [(noise, 0.05, 40)]
-    assert 2.98 < accountant.get_epsilon(1e-5, list(range(2, 64))) <= 3
+    accountant = PRVAccountant()
+    accountant.history = [Steps(calibrate_noise(epsilon, rate, steps), rate, steps)]
+    estimate = accountant.get_epsilon(1e-5, eps_error=0.01) - 0.01  # Opacus adds its error bound
+    assert 0.99 * epsilon < estimate <= epsilon + 0.002
+    assert compute_renyi_epsilon(accountant.history) > 1.08 * epsilon
+
+
+def test_unequal_steps_compose_by_renyi_accounting():
+    history = [Steps(1.0, 0.1, 10), Steps(2.0, 0.1, 10)]
+    assert compute_epsilon(history) == compute_renyi_epsilon(history) > compute_epsilon(history[:1])
+
+
+@pytest.mark.parametrize("clip", [0.25, 4.0])
+def test_the_optimizer_gets_the_noise_that_was_charged(build, tmp_path, monkeypatch, clip):
+    learner = build(f"privacy.clip={clip}", "privacy.noise=3", "privacy.units=100", "learner.supervised=10")
+    monkeypatch.setattr(private.mechanism, "SecretGenerator", lambda: np.random.default_rng(0))
+    drawn = []
+
+    def sum_nothing(indices):
+        drawn.extend(indices)
+        return [torch.zeros_like(one) for one in learner.parameters]
+
+    learner.sum_clipped = sum_nothing
+    learner.grpo.gradient.settings = replace(learner.grpo.settings, max_grad_norm=1e9)
+    learner.improve(1, 1)
+
+    (charged,) = read_budget(tmp_path).runs["run"]
+    assert charged == (3, 0.1, 1)
+    rng = np.random.default_rng(0)
+    assert drawn == np.flatnonzero(rng.random(len(learner.units)) < charged.rate).tolist()
+    added = flatten(one.grad for one in learner.parameters).numpy()
+    np.testing.assert_allclose(added, rng.normal(0, charged.noise * clip, len(added)), rtol=1e-5)
 
 
 def test_the_owners_limit_holds_across_runs_whatever_they_allow(tmp_path):

@@ -28,7 +28,7 @@ from symphony_fl.learning.feedback.records import Provenance, Record
 from symphony_fl.learning.feedback.store import FeedbackStore
 from symphony_fl.learning.privacy.accounting import DELTA as DELTA
 from symphony_fl.learning.privacy.accounting import ORDERS as ORDERS
-from symphony_fl.learning.privacy.accounting import Steps, compute_epsilon
+from symphony_fl.learning.privacy.accounting import Steps, compute_renyi_epsilon
 
 
 def flip_rate(epsilon: float) -> float:
@@ -46,7 +46,7 @@ def epsilon_spent(noise: float, rate: float, steps: int) -> float:
     ----------
     noise : standard deviation in units of the clipping norm.
     """
-    return compute_epsilon([Steps(noise, rate, steps)])
+    return compute_renyi_epsilon([Steps(noise, rate, steps)])
 
 
 _INDEX_DTYPE = np.dtype([("compared", "u8"), ("number", "i8")])

@@ -1,10 +1,13 @@
-"""Renyi accounting of Poisson-sampled Gaussian steps, with Google's dp-accounting.
+"""Accounting of Poisson-sampled Gaussian steps, with Google's dp-accounting.
 
-Neighbouring datasets differ by adding or removing one unit.
+Neighbouring datasets differ by adding or removing one unit. Steps with equal settings compose by their privacy loss
+distribution (PLD), which is tight. That method assumes settings that are fixed in advance, but an operator can choose a
+run's after seeing an earlier one. Unequal steps therefore compose by the looser Renyi accounting.
 """
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_left
 from collections.abc import Iterable
 from functools import lru_cache
@@ -14,6 +17,7 @@ import numpy as np
 
 DELTA = 1e-5
 ORDERS = (*range(2, 64), 80, 128, 256, 512)  # integer Renyi orders are exact and fast to compute
+PLD_RESOLUTION = 100  # grid points per epsilon for one step; the rounding is upwards
 
 
 class Steps(NamedTuple):
@@ -26,7 +30,20 @@ class Steps(NamedTuple):
 
 def compute_epsilon(history: Iterable[Steps], delta: float = DELTA) -> float:
     """Return the epsilon of all these steps together."""
-    if not (parts := [one.steps * _compute_divergences(one.noise, one.rate) for one in history if one.steps]):
+    taken = [one for one in history if one.steps]
+    bound = compute_renyi_epsilon(taken, delta)
+    settings = {(one.noise, one.rate) for one in taken}
+    if len(settings) != 1 or not 0 < bound < math.inf:
+        return bound
+    together = taken[0]._replace(steps=sum(one.steps for one in taken))
+    interval = bound / (PLD_RESOLUTION * math.sqrt(together.steps))
+    return min(bound, _compute_pld_epsilon(together, delta, interval))
+
+
+def compute_renyi_epsilon(history: Iterable[Steps], delta: float = DELTA) -> float:
+    """Return an upper bound on `compute_epsilon`."""
+    parts = [one.steps * _compute_divergences(one.noise, one.rate) for one in history if one.steps]
+    if not parts:
         return 0.0
     from dp_accounting.rdp import compute_epsilon as convert
 
@@ -42,6 +59,16 @@ def calibrate_noise(epsilon: float, rate: float, steps: int, delta: float = DELT
     if index == len(choices):
         raise ValueError(f"no noise reaches epsilon {epsilon:g} in {steps} steps; raise it")
     return choices[index]
+
+
+@lru_cache(maxsize=1024)
+def _compute_pld_epsilon(steps: Steps, delta: float, interval: float) -> float:
+    """Return the epsilon of equal steps, from their privacy losses on a grid of this `interval`."""
+    from dp_accounting import GaussianDpEvent, PoissonSampledDpEvent, pld
+
+    accountant = pld.PLDAccountant(value_discretization_interval=interval)
+    accountant.compose(PoissonSampledDpEvent(steps.rate, GaussianDpEvent(steps.noise)), steps.steps)
+    return float(accountant.get_epsilon(delta))
 
 
 @lru_cache(maxsize=1024)

@@ -20,6 +20,16 @@ def select_factors(policy: Policy, share: float) -> list[torch.nn.Parameter]:
     return [named[name] for name in named if is_trained("lora_fa", name) and layers.get(name) not in frozen]
 
 
+def drop_routed_factors(policy: Policy, factors: list[torch.nn.Parameter]) -> list[torch.nn.Parameter]:
+    """Return the factors outside a mixture's experts and routers, which need a pass per row; all if none remains."""
+    if policy.modules_because is None:
+        return factors
+    from symphony_fl.learning.model.modules.record_gradients import list_routed_parameters  # loads peft
+
+    routed = list_routed_parameters(policy.model)
+    return [one for one in factors if one not in routed] or factors
+
+
 @contextmanager
 def train_only(policy: Policy, parameters: Sequence[torch.nn.Parameter]) -> Iterator[None]:
     """Freeze the other parameters inside the context, so that a backward pass ends at the first trained layer."""

@@ -7,26 +7,35 @@ nothing that depends on the rows, and a unit that fails is left out with a warni
 from __future__ import annotations
 
 import logging
+import random
 import secrets
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
 
 from symphony_fl.learning.privacy import mechanism
-from symphony_fl.learning.privacy.factors import select_factors, train_only
+from symphony_fl.learning.privacy.factors import drop_routed_factors, select_factors, train_only
 from symphony_fl.learning.privacy.mechanism import Gradient
+from symphony_fl.learning.privacy.pass_size import MAX_UNIT_ROWS, SAMPLED_UNITS
 from symphony_fl.learning.privacy.targets import TargetGradients
 from symphony_fl.learning.report import LearnReport, Meter
 from symphony_fl.learning.rl.grpo import GRPO
 from symphony_fl.learning.rl.rewards import take_reward_metrics
+from symphony_fl.learning.rl.sampling import Rollout
 from symphony_fl.learning.skills import SkillError, Task
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skipped import Unusable
 
 logger = logging.getLogger(__name__)
 
-MAX_UNIT_ROWS = 4  # per step, drawn at random; clipping leaves little gain from more
+
+class DrawnUnit(NamedTuple):
+    """A unit's rows in one step, and the seed of each of their samples."""
+
+    tasks: list[Task]
+    seeds: list[int]
 
 
 @dataclass
@@ -43,12 +52,14 @@ class PrivateLearner:
     layers: float = 1.0
 
     def __post_init__(self) -> None:
-        self.parameters = select_factors(self.grpo.gradient.policy, self.layers)
+        policy = self.grpo.gradient.policy
+        self.parameters = drop_routed_factors(policy, select_factors(policy, self.layers))
         self._step = 0
 
     def improve(self, round: int, steps: int) -> LearnReport:
         """Take up to `steps` steps, while the budget lasts. The report's `steps` are those taken."""
-        gradient, taken = self.grpo.gradient, 0
+        gradient = self.grpo.gradient
+        taken = 0
         while taken < steps and self.charge():
             self._step = (round - 1) * steps + taken
             total = mechanism.compute_noisy_sum(
@@ -67,35 +78,71 @@ class PrivateLearner:
 
     def sum_clipped(self, drawn: Sequence[int]) -> Gradient:
         """Return the sum of these units' clipped gradients."""
-        gradient, rng, units, meter = self.grpo.gradient, secrets.SystemRandom(), [], Meter()
-        for rows in map(self.units.__getitem__, drawn):
-            tasks = list(map(self.skill.get_task, rng.sample(rows, min(len(rows), MAX_UNIT_ROWS))))
-            if tasks := gradient.readable(
-                [one for one in tasks if one.answer or not self.grpo.supervision], meter
-            ):
-                units.append(tasks)
+        policy = self.grpo.gradient.policy
+        meter = Meter()
+        units = [self._draw_rows(self.units[index], meter) for index in drawn]
+        units = [unit for unit in units if unit.tasks]
         if meter.skips:
             logger.warning("a private step left out %d rows that exceed the context", meter.skips.total())
         if self.grpo.supervision:
-            gradients = TargetGradients(
-                gradient.policy, gradient.settings, self.parameters, self.skill
-            ).compute(units)
+            targets = TargetGradients(policy, self.grpo.settings, self.parameters, self.skill)
+            gradients = targets.compute([unit.tasks for unit in units])
         else:
             gradients = self._compute_policy_gradients(units)
-        with train_only(gradient.policy, self.parameters):
+        with train_only(policy, self.parameters):
             return mechanism.sum_clipped_gradients(self.parameters, gradients, self.clip)
 
-    def _compute_policy_gradients(self, units: Sequence[Sequence[Task]]) -> Iterator[Gradient]:
+    def _draw_rows(self, rows: Sequence[int], meter: Meter) -> DrawnUnit:
+        """Draw a unit's rows and seeds with randomness of its own, and drop the unusable rows."""
+        rng = random.Random(secrets.randbits(128))
+        tasks = list(map(self.skill.get_task, rng.sample(rows, min(len(rows), MAX_UNIT_ROWS))))
+        if self.grpo.supervision:
+            tasks = [task for task in tasks if task.answer]
+        try:
+            tasks = self.grpo.gradient.readable(tasks, meter)
+        except SkillError as error:
+            _report_failure(error)
+            tasks = []
+        return DrawnUnit(tasks, [rng.getrandbits(32) for _ in range(len(tasks) * self.grpo.settings.samples)])
+
+    def _compute_policy_gradients(self, units: Sequence[DrawnUnit]) -> Iterator[Gradient]:
         """Yield each unit's GRPO gradient. Units are scored separately, since a reward may compare its inputs."""
-        for tasks in units:
-            try:
-                rollout = self.grpo.sample_groups(tasks, secrets.randbits(32), Meter())
-                scored, _ = self.grpo.score_rollout(tasks, rollout, self._step, Meter())
-                yield mechanism.sum_gradients(self.grpo.gradient.compute_losses(scored), self.parameters)
-            except (SkillError, Unusable) as error:  # a failed round would reveal that the unit was drawn
-                logger.warning("a private step left out a unit: %s", error)
-            finally:
-                take_reward_metrics([self.skill.name])
+        for start in range(0, len(units), SAMPLED_UNITS):
+            for tasks, rollout in self._sample_groups(units[start : start + SAMPLED_UNITS]):
+                try:
+                    scored, _ = self.grpo.score_rollout(tasks, rollout, self._step, Meter())
+                    yield mechanism.sum_gradients(self.grpo.gradient.compute_losses(scored), self.parameters)
+                except (SkillError, Unusable) as error:
+                    _report_failure(error)
+                finally:
+                    take_reward_metrics([self.skill.name])
+
+    def _sample_groups(self, units: Sequence[DrawnUnit]) -> Iterator[tuple[list[Task], Rollout]]:
+        """Yield each unit's tasks and samples from one batch. If it fails, the units repeat their seeds one by one."""
+        tasks = [task for unit in units for task in unit.tasks]
+        seeds = [seed for unit in units for seed in unit.seeds]
+        try:
+            rollout = self.grpo.sample_groups(tasks, seeds, Meter())
+        except (SkillError, Unusable) as error:
+            if len(units) == 1:
+                _report_failure(error)
+                return
+            rollout = None
+        if rollout is None or (len(units) > 1 and self._depends_on_batch(rollout)):
+            for unit in units:
+                yield from self._sample_groups([unit])
+            return
+        group = len(rollout.texts) // len(tasks)
+        start = 0
+        for unit in units:
+            end = start + group * len(unit.tasks)
+            yield unit.tasks, rollout.select(range(start, end))
+            start = end
+
+    def _depends_on_batch(self, rollout: Rollout) -> bool:
+        """Return whether the longest row may have changed the samples of the others."""
+        tokens = rollout.prompt_ids.shape[1] + self.grpo.settings.max_new_tokens
+        return mechanism.couples_rows(self.grpo.gradient.policy, tokens)
 
     def state(self) -> dict[str, np.ndarray]:
         """Return the optimizer's state."""
@@ -104,3 +151,8 @@ class PrivateLearner:
     def load_state(self, state: dict[str, np.ndarray]) -> None:
         """Load the result of `state`."""
         self.grpo.load_state(state)
+
+
+def _report_failure(error: Exception) -> None:
+    """Log a unit's failure locally. A failed round would reveal that the unit was drawn."""
+    logger.warning("a private step left out a unit: %s", error)

@@ -11,6 +11,7 @@ from __future__ import annotations
 import math
 import os
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 
 import numpy as np
 import torch
@@ -19,8 +20,7 @@ from scipy.special import ndtri
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.forward import BudgetedForward, LlamaForward, RecordGradients
 from symphony_fl.learning.model.memory_budget import plan_memory
-
-AT_ONCE, ENTRIES = 64, 1 << 24  # per pass: maximum records, and total elements of their gradients
+from symphony_fl.learning.privacy.pass_size import fit_records
 
 Gradient = list[torch.Tensor]
 
@@ -77,12 +77,15 @@ def compute_record_gradients(
 ) -> Gradient:
     """Return the gradients [N, *shape] of at most `count_records` records, from the sum of their losses."""
     forward = policy.forward(train=True)
-    if records > 1:
-        assert isinstance(forward, LlamaForward)
+    assert isinstance(forward, BudgetedForward)
+    if records == 1:
+        return sum_gradients([compute_loss(forward)], parameters)
+    if isinstance(forward, LlamaForward):
         separate = RecordGradients(forward.llama, records)
         return separate.of(compute_loss(separate.forward), parameters)
-    assert isinstance(forward, BudgetedForward)
-    return sum_gradients([compute_loss(forward)], parameters)
+    from symphony_fl.learning.model.modules.record_gradients import compute_module_gradients  # loads peft
+
+    return compute_module_gradients(policy.model, parameters, records, partial(compute_loss, forward))
 
 
 def sum_gradients(losses: Iterable[torch.Tensor], parameters: Sequence[torch.Tensor]) -> Gradient:
@@ -99,10 +102,23 @@ def sum_gradients(losses: Iterable[torch.Tensor], parameters: Sequence[torch.Ten
 def count_records(policy: Policy, widths: tuple[int, int], rows: int = 1) -> int:
     """Return how many records, of `rows` rows with these token counts, fit one pass with separate gradients."""
     forward = policy.forward(train=True)
-    if not isinstance(forward, LlamaForward) or forward.trains_head:
+    if not isinstance(forward, BudgetedForward) or forward.trains_head:
         return 1
+    trained = [one for one in policy.parameters() if one.requires_grad]
+    if not isinstance(forward, LlamaForward):
+        from symphony_fl.learning.model.modules.record_gradients import can_separate
+
+        if couples_rows(policy, sum(widths)) or not can_separate(policy.model, trained):
+            return 1
     plan = plan_memory(forward.shape, sum(widths))
-    records = min(AT_ONCE, 1 + ENTRIES // policy.layout.size)
-    while records > 1 and not plan.fits("train", rows * records, rows * records, *widths):
-        records //= 2
-    return records
+    return fit_records(plan, sum(one.numel() for one in trained), widths, rows)
+
+
+def couples_rows(policy: Policy, tokens: int) -> bool:
+    """Return whether a row of this length changes the rotary frequencies of its whole batch, as in LongRoPE."""
+    if policy.modules_because is None:
+        return False
+    rope = getattr(policy.model.config.get_text_config(), "rope_parameters", None) or {}
+    return bool(
+        rope.get("rope_type") == "longrope" and tokens > rope.get("original_max_position_embeddings", 0)
+    )

@@ -12,6 +12,7 @@ from __future__ import annotations
 import copy
 from collections.abc import Iterator, Sequence
 from functools import partial
+from itertools import accumulate, pairwise
 from os.path import commonprefix
 
 import torch
@@ -41,44 +42,59 @@ class TargetGradients:
         parameters: Sequence[torch.nn.Parameter],
         skill: PromptAnswer,
     ) -> None:
-        self._policy, self._settings, self._parameters = policy, settings, parameters
+        self._policy = policy
+        self._settings = settings
+        self._parameters = parameters
         probes = [settings.form.prompt(policy.base, skill.request(text)) for text in ("a", "1")]
         prefix = commonprefix(prompt_tokens(policy.base.tokenizer, [(one.text, one.whole) for one in probes]))
         with torch.no_grad():
             forward = policy.forward(train=True)
             is_shared = len(prefix) >= MIN_SHARED_PREFIX and getattr(forward, "allows_gaps", False)
-            self.prefix, self._cache = list(prefix) if is_shared else [], forward.new_cache()
+            self.prefix = list(prefix) if is_shared else []
+            self._cache = forward.new_cache()
             if is_shared:
                 ids = torch.tensor([prefix], device=forward.device)
                 forward.states(ids, torch.ones_like(ids), torch.ones_like(ids).cumsum(dim=1) - 1, self._cache)
 
     def compute(self, units: Sequence[Sequence[Task]]) -> Iterator[Gradient]:
         """Yield the units' gradients [N, *shape], several at a time and in any order."""
-        yield from self._compute_rows([tasks[0] for tasks in units if len(tasks) == 1])
-        for tasks in (tasks for tasks in units if len(tasks) > 1):
-            yield [
-                torch.cat(parts).mean(dim=0, keepdim=True)
-                for parts in zip(*self._compute_rows(tasks), strict=True)
-            ]
-
-    def _compute_rows(self, tasks: Sequence[Task]) -> Iterator[Gradient]:
-        """Yield the gradients of single rows, in passes of similar lengths."""
-        if not tasks:
+        if not units:
             return
         base = self._policy.base
-        rows = encode_targets(
-            base, self._settings, tasks, [self._settings.form.prompt(base, one) for one in tasks]
-        )
-        lengths, prompts = rows.prompt_mask.sum(dim=1).tolist(), rows.prompt_ids.tolist()
-        groups: dict[int, list[int]] = {}  # by the number of shared tokens
-        for row in sorted(range(len(tasks)), key=lengths.__getitem__):
-            has_prefix = prompts[row][-lengths[row] : -1][: len(self.prefix)] == self.prefix
-            groups.setdefault(len(self.prefix) * has_prefix, []).append(row)
+        tasks = [task for unit in units for task in unit]
+        prompts = [self._settings.form.prompt(base, task) for task in tasks]
+        rows = encode_targets(base, self._settings, tasks, prompts)
         size = count_records(self._policy, rows.tokens.widths)
-        for shared, group in groups.items():
-            for selected in torch.split(torch.tensor(group, device=base.device), size):
-                loss = partial(self._compute_loss, rows[selected], shared)
-                yield compute_record_gradients(self._policy, self._parameters, len(selected), loss)
+        for shared, group in self._group_units(rows, units).items():
+            for batch in _pack_units(group, size):
+                yield self._compute_batch(rows, batch, shared, size)
+
+    def _group_units(self, rows: TextRows, units: Sequence[Sequence[Task]]) -> dict[int, list[range]]:
+        """Return each unit's rows, the shortest unit first, by the number of tokens that it shares with `prefix`."""
+        lengths = rows.prompt_mask.sum(dim=1).tolist()
+        prompts = rows.prompt_ids.tolist()
+        spans = [range(*ends) for ends in pairwise(accumulate(map(len, units), initial=0))]
+        groups: dict[int, list[range]] = {}
+        for span in sorted(spans, key=lambda span: max(lengths[row] for row in span)):
+            starts = [prompts[row][-lengths[row] : -1][: len(self.prefix)] for row in span]
+            shared = len(self.prefix) if all(start == self.prefix for start in starts) else 0
+            groups.setdefault(shared, []).append(span)
+        return groups
+
+    def _compute_batch(self, rows: TextRows, units: Sequence[range], shared: int, size: int) -> Gradient:
+        """Return each unit's mean gradient over its rows, from passes of up to `size` rows."""
+        indices = torch.tensor([row for unit in units for row in unit], device=self._policy.base.device)
+        passes = []
+        for selected in torch.split(indices, size):
+            loss = partial(self._compute_loss, rows[selected], shared)
+            passes.append(compute_record_gradients(self._policy, self._parameters, len(selected), loss))
+        if len(indices) == len(units):
+            return passes[0]
+        means = []
+        for parts in zip(*passes, strict=True):
+            by_unit = torch.split(torch.cat(parts), list(map(len, units)))
+            means.append(torch.stack([unit.mean(dim=0) for unit in by_unit]))
+        return means
 
     def _compute_loss(self, rows: TextRows, shared: int, forward: BudgetedForward) -> torch.Tensor:
         """Return the summed cross-entropy of rows that start with `shared` tokens of the prefix."""
@@ -97,3 +113,14 @@ class TargetGradients:
         return -(
             score_states(forward, states, targets, target_mask, gather_logprobs, chunk) * target_mask
         ).sum()
+
+
+def _pack_units(units: Sequence[range], size: int) -> Iterator[list[range]]:
+    """Yield consecutive units with up to `size` rows together. A larger unit comes alone."""
+    batch: list[range] = []
+    for unit in units:
+        if batch and sum(map(len, batch)) + len(unit) > size:
+            yield batch
+            batch = []
+        batch.append(unit)
+    yield batch

@@ -22,15 +22,25 @@ from symphony_fl.learning.rl.sampling import Rollout
 from symphony_fl.learning.skills import Task
 
 
-def sample_with_detours(gradient: PolicyGradient, tasks: Sequence[Task], seed: int) -> Rollout:
-    """Play each task's G samples, followed by one episode that explores at each of the first E turns."""
-    settings, prompts = gradient.settings, []
+def sample_with_detours(
+    gradient: PolicyGradient, tasks: Sequence[Task], seed: int | Sequence[int]
+) -> Rollout:
+    """Play each task's G samples, followed by one episode that explores at each of the first E turns.
+
+    `seed` is one for all samples, or one for each.
+    """
+    settings = gradient.settings
+    prompts = []
     turns = [0] * settings.samples + list(range(1, settings.explore + 1))
     for task in tasks:
         prompt = settings.form.prompt(gradient.policy.base, task)
         assert prompt.scenario is not None  # ensured by check_recipe
         prompts += [replace(prompt, scenario=replace(prompt.scenario, detour=turn)) for turn in turns]
-    seeds_NG = np.random.default_rng(seed).integers(2**32, size=(len(tasks), settings.samples))
+    shape = (len(tasks), settings.samples)
+    if isinstance(seed, Sequence):
+        seeds_NG = np.reshape(seed, shape)
+    else:
+        seeds_NG = np.random.default_rng(seed).integers(2**32, size=shape)
     return gradient.sample(prompts, 1, seeds_NG[:, np.arange(len(turns)) % settings.samples].ravel().tolist())
 
 

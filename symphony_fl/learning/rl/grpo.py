@@ -195,7 +195,7 @@ class GRPO:
         proposed = [one for draft in drafts for one in (draft(rates) if callable(draft) else [draft])]
         self.gradient.update([scored, *proposed], int(seeds[1]), meter, extra_losses=losses)
 
-    def sample_groups(self, tasks: Sequence[Task], seed: int, meter: Meter) -> Rollout:
+    def sample_groups(self, tasks: Sequence[Task], seed: int | Sequence[int], meter: Meter) -> Rollout:
         """Sample each task's group, and its exploring episodes if the settings ask for them."""
         with meter.clock("generate"):
             if self.settings.explore:

@@ -68,7 +68,7 @@ class PolicyGradient:
         """Return the 16-byte digest of the current adapter."""
         return digest(self.policy.get())
 
-    def answers(self, tasks: Sequence[Task], samples: int, seed: int) -> Rollout:
+    def answers(self, tasks: Sequence[Task], samples: int, seed: int | Sequence[int]) -> Rollout:
         """Sample ``samples`` answers to every task, using the settings' prompt format."""
         prompts = [self.settings.form.prompt(self.policy.base, task) for task in tasks]
         return self.sample(prompts, samples, seed)

@@ -1,6 +1,7 @@
 """Support for transformers and peft, used for models outside the plain forward pass and on demand.
 
 module_forward.py    their forward pass, and the conditions for replacing it with the plain one
+record_gradients.py  separate gradients of the rows of a batch
 caches.py            their key-value caches
 peft_adapters.py     attaching adapters; target_layers.py: valid target layers; lean_peft.py: a fast import
 adapter_size.py      an adapter's parameter count

@@ -123,7 +123,7 @@ class ModuleForward(BudgetedForward):
                 f"limits.memory: a sequence of {ids.shape[1]:,} tokens needs gradient checkpointing, which "
                 f"{self._model.config.model_type} does not support. Raise limits.memory or shorten the sequences"
             )
-        with _replace_forwards({one: partial(checkpoint_layer, one.forward) for one in self._layers}):
+        with replace_forwards({one: partial(checkpoint_layer, one.forward) for one in self._layers}):
             return self.states(ids, mask, positions, None)
 
     def project(self, states: torch.Tensor) -> torch.Tensor:
@@ -149,7 +149,7 @@ class ModuleForward(BudgetedForward):
             for name, module in self._model.named_modules()
             if type(module) is torch.nn.Linear and ".lora_" not in name and "forward" not in vars(module)
         }
-        with _replace_forwards(forwards), use_packed_weights():
+        with replace_forwards(forwards), use_packed_weights():
             yield
 
     def _run(
@@ -184,7 +184,7 @@ def _reset_strides(_: Any, inputs: tuple[torch.Tensor]) -> torch.Tensor:
 
 
 @contextmanager
-def _replace_forwards(forwards: Mapping[Any, Callable[..., Any]]) -> Iterator[None]:
+def replace_forwards(forwards: Mapping[Any, Callable[..., Any]]) -> Iterator[None]:
     """Replace the ``forward`` methods of modules inside the context."""
     previous = {module: vars(module)["forward"] for module in forwards if "forward" in vars(module)}
     for module, forward in forwards.items():
