@@ -25,6 +25,7 @@ KNOWN_BREAKS = {
     "0.2.0": set(),
     "b85a6fcd": set(),
     "0.3.0": set(),
+    "0.4.0": set(),
 }
 
 

@@ -13,6 +13,9 @@ INPUTS = {
     "rows": ["7 parcel", "no login"],
     "reward": ["Name thing 500.", "Say more."],
     "database": ["Who lives in Lyon?", "How many orders have a total above 50?"],
+    "private": ["7 parcel", "no login"],
+    "tools": ["Name thing 500.", "Say more."],
+    "cohorts": ["7 parcel", "no login"],
 }
 
 
@@ -31,7 +34,9 @@ def record_answers(run):
     """Return a run's answers to `INPUTS`, with the prompts that its model was given."""
     from symphony_fl.learning.prompts.task_form import TaskForm
 
-    predictor, render, prompts = sf.load(run), TaskForm.prompt, {}
+    predictor = sf.load(run, agent=1 if run.name == "cohorts" else 0)  # agent 1 has the second model
+    render = TaskForm.prompt
+    prompts = {}
 
     def record(form, model, task):
         prompt = render(form, model, task)
@@ -39,7 +44,9 @@ def record_answers(run):
         return prompt
 
     with mock.patch.object(TaskForm, "prompt", record):
-        predictions = predictor.predict(INPUTS[run.name], max_new_tokens=12)
+        predictions = predictor.predict(INPUTS[run.name], max_new_tokens=120 if run.name == "tools" else 12)
+    if run.name == "tools":  # the transcript holds the calls and their results
+        return {"prompts": prompts, "answers": [prediction.completion for prediction in predictions]}
     return {"prompts": prompts, "answers": [prediction.answer for prediction in predictions]}
 
 

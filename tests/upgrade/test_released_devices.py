@@ -15,9 +15,11 @@ from symphony_fl.launch.autonomous_state import read_autonomous_state
 from symphony_fl.launch.run_directory import load_resumed_recipe
 from symphony_fl.storage.versions import read_result
 
-pytestmark = [pytest.mark.loopback, pytest.mark.parametrize("release", ["b85a6fcd", "0.3"])]
+pytestmark = pytest.mark.loopback
+RELEASES = ["b85a6fcd", "0.3", "0.4"]
 
 
+@pytest.mark.parametrize("release", RELEASES)
 def test_a_backlog_keeps_its_reports(unpack, release):
     backlog = Backlog(unpack(release, "backlog.sqlite"), capacity=2)
     assert backlog.count() == (2, 1)
@@ -25,6 +27,7 @@ def test_a_backlog_keeps_its_reports(unpack, release):
     assert not backlog.is_new("train", 3)
 
 
+@pytest.mark.parametrize("release", RELEASES)
 def test_a_device_keeps_its_assignment_and_checkpoint(unpack, release):
     root = unpack(release, "autonomous")
     home = Homes(root / "dev0").home_of(read_active_run(root / "dev0"))
@@ -34,7 +37,14 @@ def test_a_device_keeps_its_assignment_and_checkpoint(unpack, release):
     assert [agent.round for agent in read_autonomous_state(root / "run").agents.values()] == [8, 8, 8]
 
 
-@pytest.mark.integration
+@pytest.mark.parametrize(
+    "release",
+    [
+        pytest.param("b85a6fcd", marks=pytest.mark.integration),
+        pytest.param("0.3", marks=pytest.mark.integration),
+        pytest.param("0.4", marks=pytest.mark.slow),
+    ],
+)
 def test_an_autonomous_run_extends_on_its_devices(unpack, release, tmp_path_factory):
     short = tmp_path_factory.mktemp("a") / "n"  # a socket's path is limited to 100 bytes
     run = unpack(release, "autonomous").rename(short) / "run"

@@ -23,11 +23,16 @@ from symphony_fl.identity.did_key import did_from_public_key, public_key_of
 from symphony_fl.mesh.invitations import parse_invitation
 from symphony_fl.mesh.joining import Joiner
 
+RELEASES = ["0.3", "0.4"]
+
 
 @pytest.mark.loopback
-@pytest.mark.integration
-def test_interrupted_peers_resume_to_the_same_weights(unpack):
-    folder = unpack("0.3", "peers")
+@pytest.mark.parametrize(
+    "release",
+    [pytest.param("0.3", marks=pytest.mark.integration), pytest.param("0.4", marks=pytest.mark.slow)],
+)
+def test_interrupted_peers_resume_to_the_same_weights(unpack, release):
+    folder = unpack(release, "peers")
     directory = PeerDirectory(folder / "1")
     assert directory.read("checkpoint") and directory.read_progress().round == PEER_ROUNDS - 2
     for result, weight in zip(resume_peers(folder), np.load(folder / "weights.npy"), strict=True):
@@ -66,8 +71,9 @@ def test_a_peer_resumed_in_the_same_process_keeps_its_port(tmp_path):
     assert len(ports) == 1
 
 
-def test_a_joiner_sends_the_recorded_requests_and_reads_their_replies(unpack):
-    folder = unpack("0.3", "peers")
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_joiner_sends_the_recorded_requests_and_reads_their_replies(unpack, release):
+    folder = unpack(release, "peers")
     recorded, directory = json.loads((folder / "join.json").read_text()), PeerDirectory(folder / "1")
     sponsor = SimpleNamespace(call=lambda request: bytes.fromhex(recorded["replies"][request.delivery.hex()]))
     did = did_from_public_key(public_key_of((folder / "1/key").read_bytes()))
@@ -80,8 +86,9 @@ def test_a_joiner_sends_the_recorded_requests_and_reads_their_replies(unpack):
     assert joiner.join(0.0)[0].records == directory.read_assignment().records
 
 
-def test_an_unused_invitation_admits_a_device(unpack, tmp_path):
-    root = unpack("0.3", "autonomous")
+@pytest.mark.parametrize("release", RELEASES)
+def test_an_unused_invitation_admits_a_device(unpack, tmp_path, release):
+    root = unpack(release, "autonomous")
     to_network, to_run = split_invitation((root / "network/printed").read_text())
     (root / "network/nodes").mkdir()
     request = {"token": to_network.token, "key": node_key(tmp_path)[1].read_text()}

@@ -23,7 +23,9 @@ def write(folder, text, name="mine.yaml"):
     return str(folder / name)
 
 
-@pytest.mark.parametrize(("release", "count"), [("0.1", 25), ("0.2", 32), ("b85a6fcd", 37), ("0.3", 37)])
+@pytest.mark.parametrize(
+    ("release", "count"), [("0.1", 25), ("0.2", 32), ("b85a6fcd", 37), ("0.3", 37), ("0.4", 37)]
+)
 def test_bundled_files_load_as_their_release_resolved_them(unpack, release, count):
     files = sorted(unpack(release, "recipes").glob("*.yaml"))
     assert len(files) == count

@@ -19,13 +19,15 @@ from clients.home.pins import PinsError
 from symphony_fl.cli.main import main
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.identity.key_file import KeyFileError, open_key_file
+from symphony_fl.learning.privacy.budget import read_budget
 from symphony_fl.metrics.history import History
 from symphony_fl.storage.best_adapter import read_best_adapter
 from symphony_fl.storage.verdicts import read_verdicts
 from symphony_fl.storage.versions import STATE_VERSION, VERSIONS, FormatError, read_result, read_state_version
 from symphony_fl.tracking.spool import Spool
 
-RELEASES = ["0.1", "0.2", "b85a6fcd", "0.3"]
+RELEASES = ["0.1", "0.2", "b85a6fcd", "0.3", "0.4"]
+JOBS_OF_0_3 = [("0.3", name) for name in ("rows", "reward", "database")]
 INTEGRATION = pytest.mark.integration
 # Converts a home as an agent's first commit does, and is killed before the nth rename.
 KILLED_MIGRATION = """
@@ -50,6 +52,22 @@ with home.locked():
 @pytest.fixture(autouse=True)
 def skip_plots(monkeypatch):
     monkeypatch.setattr("symphony_fl.reports.plots.plot_run", lambda *arguments: [])
+
+
+@pytest.fixture
+def unpack_inputs(unpack, monkeypatch):
+    """Return a function that extracts a release's data and models into a new home directory."""
+    from symphony_fl.learning.model.base_model import release_bases
+    from symphony_fl.learning.model.text_model import load_text_model
+
+    def extract(release):
+        inputs = unpack(release, "inputs")
+        monkeypatch.setenv("HOME", str(inputs.parent))
+        release_bases()  # cached models have the same names, but the paths of another test's home
+        load_text_model.cache_clear()
+        return inputs
+
+    return extract
 
 
 def read_files(folder):
@@ -82,6 +100,7 @@ def check_resumed(run, finished):
         ("b85a6fcd", "default"),
         ("b85a6fcd", "tree"),
         ("0.3", "default"),
+        ("0.4", "default"),
         ("0.1", "selfplay"),
         *(pytest.param("0.1", name, marks=INTEGRATION) for name in ("clip", "choco", "async", "centralized")),
     ],
@@ -93,9 +112,9 @@ def test_an_interrupted_run_resumes(unpack, release, name):
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("release", "name"), [("b85a6fcd", "rows"), *(("0.3", name) for name in INPUTS)])
-def test_a_train_run_resumes_evaluates_and_exports(unpack, monkeypatch, tmp_path, release, name):
-    monkeypatch.setenv("HOME", str(unpack(release, "inputs").parent))
+@pytest.mark.parametrize(("release", "name"), [("b85a6fcd", "rows"), *JOBS_OF_0_3, ("0.4", "tools")])
+def test_a_train_run_resumes_evaluates_and_exports(unpack, unpack_inputs, tmp_path, release, name):
+    unpack_inputs(release)
     run, finished = unpack(release, f"interrupted/{name}"), unpack(release, f"finished/{name}")
     assert load_recipe(str(run / "recipe.yaml")).digest == read_result(finished)["recipe_digest"]
     run_here(str(run / "recipe.json"), [], run)
@@ -109,10 +128,51 @@ def test_a_train_run_resumes_evaluates_and_exports(unpack, monkeypatch, tmp_path
         assert read_verdicts(finished / "agents/0000")
 
 
-@pytest.mark.parametrize("name", INPUTS)
-def test_a_train_run_keeps_its_prompts_and_answers(unpack, monkeypatch, name):
-    inputs, run = unpack("0.3", "inputs"), unpack("0.3", f"finished/{name}")
-    monkeypatch.setenv("HOME", str(inputs.parent))
+@pytest.mark.integration
+def test_both_cohorts_of_a_run_resume(unpack, unpack_inputs):
+    unpack_inputs("0.4")
+    run = unpack("0.4", "interrupted/cohorts")
+    finished = unpack("0.4", "finished/cohorts")
+    run_here(str(run / "recipe.json"), [], run)
+    check_resumed(run, finished)
+    resumed, reference = (Home(folder / "agents/0001").load().adapter for folder in (run, finished))
+    np.testing.assert_allclose(resumed, reference, atol=1e-5)
+
+
+@pytest.mark.integration
+def test_a_private_run_resumes_within_its_stored_budget(unpack, unpack_inputs):
+    """No seed repeats its noise, so the spending is compared instead of the adapter."""
+    unpack_inputs("0.4")
+    run = unpack("0.4", "interrupted/private")
+    finished = unpack("0.4", "finished/private")
+    assert load_recipe(str(run / "recipe.yaml")).digest == read_result(finished)["recipe_digest"]
+    before = read_budget(run / "agents/0000")
+    assert [entry.steps for entry in before.runs["private"]] == [2]
+
+    result = run_here(str(run / "recipe.json"), [], run)
+
+    assert (result["status"], result["rounds"], result["refused"]) == ("completed", 3, {})
+    assert before.compute_total() < result["privacy"]["epsilon"] <= 8
+    for agent in ("agents/0000", "agents/0001"):
+        assert read_budget(run / agent).runs == read_budget(finished / agent).runs
+
+
+def test_a_private_run_opens_and_exports_unchanged(unpack, unpack_inputs, tmp_path):
+    unpack_inputs("0.4")
+    run = unpack("0.4", "finished/private")
+    before = read_files(run)
+    assert main(["status", "--run", str(run)]) == 0
+    assert main(["export", "--run", str(run), "--to", str(tmp_path / "export")]) == 0
+    np.testing.assert_array_equal(
+        read_adapter(tmp_path / "export"), read_adapter(run / "agents/0000/adapter")
+    )
+    assert read_files(run) == before
+
+
+@pytest.mark.parametrize(("release", "name"), [*JOBS_OF_0_3, *(("0.4", name) for name in INPUTS)])
+def test_a_train_run_keeps_its_prompts_and_answers(unpack, unpack_inputs, release, name):
+    inputs = unpack_inputs(release)
+    run = unpack(release, f"finished/{name}")
     recorded = json.loads((inputs / f"{name}-answers.json").read_text())
     assert list(recorded["prompts"]) == INPUTS[name] and all(recorded["answers"])
     assert record_answers(run) == recorded

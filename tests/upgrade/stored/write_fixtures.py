@@ -3,13 +3,14 @@
     git archive f7268cb | tar x -C OLD && cd OLD && python PATH/write_fixtures.py 0.1
 
 Release 0.1 is f7268cb and 0.2 is 126de19. The release after them also calls itself 0.2.0, and is named by its commit,
-b85a6fcd. Release 0.3 is 6b0867c7. Put OLD on PYTHONPATH, and run the current release once before, so that the toy
-model is cached.
+b85a6fcd. Release 0.3 is 6b0867c7 and 0.4 is 79c8d330. Put OLD on PYTHONPATH, and run the current release once before,
+so that the toy model is cached. Delete OLD/tests/support/released_jobs.py, so that the current one is used.
 
 surface-RELEASE.json   commands and flags, recipe keys and HTTP routes
 data-RELEASE.tar.xz    bundled recipes, runs and a gateway database; the keys in it protect nothing
                        from b85a6fcd also: a run on model-written rows, devices, and messages of the drop-in
                        from 0.3 also: a database run, a reward run, their answers, peers and invitations
+                       from 0.4 also: a private run from one file, a run with tools, and two cohorts
 """
 
 import dataclasses
@@ -48,13 +49,29 @@ RUNS = {
         "tree": "scalable agents=3 selfplay.bootstrap=0",
     },
     "0.3": {"default": "default agents=3 selfplay.bootstrap=0 ledger=true"},
+    "0.4": {"default": "default agents=3 selfplay.bootstrap=0 ledger=true"},
 }[RELEASE]
 HAS_PEERS = RELEASE not in ("0.1", "0.2", "b85a6fcd")
+HAS_PRIVACY = HAS_PEERS and RELEASE != "0.3"
+KEPT_WHOLE = ("default", "rows", "database", "reward", "private", "tools", "cohorts")
 CENTURY_HOURS = 876_000
 REWARD = """
 def variety(completions, scale, **kwargs):
     return [len(set(text)) / int(divisor) for text, divisor in zip(completions, scale)]
 """
+TURNS_REWARD = """
+def turns(completions, **kwargs):
+    return [len(messages) / 10 for messages in completions]
+"""
+TOOLS = '''
+def look(place: str) -> str:
+    """Look.
+
+    Args:
+        place: Where.
+    """
+    return f"a key on the {place}"
+'''
 AUTONOMOUS = "agents=3 rounds=8 strategy.window=2 selfplay.bootstrap=0 tracking.plots=false"
 
 
@@ -82,7 +99,7 @@ def write_run(root, name, recipe):
         )
     Recorder.log_figures = log_figures
     shutil.rmtree(folder / "plots")
-    if name not in ("default", "rows", "database", "reward"):  # only the final adapters are compared
+    if name not in KEPT_WHOLE:  # only the final adapters are compared
         for file in [*folder.glob("agents/*/*.*"), *folder.glob("tracking*")]:
             file.unlink()
 
@@ -94,6 +111,7 @@ def write_train_runs(root):
     """
     from random_models import character_tokenizer, random_model
 
+    from symphony_fl.config.recipe import recipe_from_json
     from symphony_fl.training.plan import TrainRequest, plan_training, save_recipe
 
     model, data = root / "inputs/model", root / "inputs/tickets.csv"
@@ -105,11 +123,18 @@ def write_train_runs(root):
     data.write_text("text,label,system\n" + "".join(f"{n} {kinds[n % 3]},be brief\n" for n in range(120)))
     overrides = "rounds=3 adapter.rank=1 adapter.targets=[v_proj] learner.steps=1 tracking.agents=false"
     jobs = {"rows": ("tickets.csv", {}, "")} | (write_job_inputs(root / "inputs") if HAS_PEERS else {})
+    if HAS_PRIVACY:
+        write_caller(root / "inputs/caller")
     for name, (file, rows, more) in jobs.items():
-        settings = f"{overrides} {more} model.name=~/inputs/model".split()
-        request = TrainRequest([f"~/inputs/{file}"], str(model), 2, rows=rows, overrides=settings)
+        base = "inputs/caller" if name == "tools" else "inputs/model"
+        settings = f"{overrides} {more} model.name=~/{base}".split()
+        request = TrainRequest([f"~/inputs/{file}"], str(root / base), 2, rows=rows, overrides=settings)
+        if name == "cohorts":
+            request = dataclasses.replace(request, agents=3, other_models=[str(root / "inputs/caller")])
         with mock.patch.dict(os.environ, HOME=str(root)):
             recipe, run = plan_training(request, print), root / "finished" / name
+            if name == "cohorts":  # the plan resolves the second model's path
+                recipe = recipe_from_json(recipe.to_json().replace(str(root), "~"))
             save_recipe(recipe, run)
             write_run(root, name, recipe)
             if HAS_PEERS:
@@ -118,8 +143,22 @@ def write_train_runs(root):
                 (root / f"inputs/{name}-answers.json").write_text(json.dumps(record_answers(run)))
 
 
+def write_caller(folder):
+    """Write a small model with another tokenizer, which often calls a tool."""
+    import chat_models
+    import torch
+    from safetensors.torch import load_file, save_file
+
+    with mock.patch.object(chat_models, "_WIDTH", 8):
+        chat_models.save_chat_model(folder, "smollm2", says=['look("desk")'])
+    weights = load_file(folder / "model.safetensors")
+    weights["lm_head.weight"] *= 0.5
+    weights["model.layers.0.self_attn.o_proj.weight"] += 0.1 * torch.eye(8)  # gives the adapter a gradient
+    save_file(weights, folder / "model.safetensors", {"format": "pt"})
+
+
 def write_job_inputs(folder):
-    """Write a database, prompts and a reward function. Return each job's file, row options and overrides."""
+    """Write a database, prompts, a reward function and tools. Return each job's file, row options and overrides."""
     from shop_database import write_shop
 
     write_shop(folder / "shop.sqlite")
@@ -129,9 +168,20 @@ def write_job_inputs(folder):
     (folder / "rewards.py").write_text(REWARD)
     reward = {"rewards": ["~/inputs/rewards.py:variety"], "max_new_tokens": 12}
     small = "tasks.held_out=4 tasks.validation=4"
-    return {
+    jobs = {
         "reward": ("prompts.csv", reward, small),
         "database": ("shop.sqlite", {}, f"{small} learner.supervised=2 learner.prompts=1"),
+    }
+    if not HAS_PRIVACY:
+        return jobs
+    (folder / "tools.py").write_text(TOOLS)
+    (folder / "turns.py").write_text(TURNS_REWARD)
+    tools = {"tools": ["~/inputs/tools.py"], "rewards": ["~/inputs/turns.py:turns"], "turn_tokens": 6}
+    episodes = "tasks.rows.warm_start=0 learner.max_new_tokens=120 learner.prompts=2 learner.samples=4"
+    return jobs | {
+        "private": ("tickets.csv", {}, "privacy.epsilon=8 learner.supervised=12"),
+        "tools": ("prompts.csv", tools, f"{small} {episodes}"),
+        "cohorts": ("tickets.csv", {"public": True}, f"{small} cohorts.share=4"),
     }
 
 
@@ -182,7 +232,7 @@ def write_peers(folder):
     def app(message, context):
         if message.content["config"]["server-round"] == PEER_ROUNDS - 1:
             failing.wait()
-            raise InterruptedError
+            raise SystemExit  # from 0.4 on, a peer survives an ordinary exception
         return peer_app.client(message, context)
 
     def record(endpoint, destination):
@@ -195,7 +245,7 @@ def write_peers(folder):
         first = pool.submit(founder.start, peer_app.build_arrays(), PEER_ROUNDS, hours=0.01)
         invitation = invitations.get(timeout=60)
         second = pool.submit(build_peer(folder, 1, app).join, invitation)
-        assert all(isinstance(peer.exception(), InterruptedError) for peer in (second, first))
+        assert all(isinstance(peer.exception(), SystemExit) for peer in (second, first))
     (folder / "join.json").write_text(json.dumps({"invitation": invitation, "replies": messages}))
     results = resume_peers(shutil.copytree(folder, folder.with_name(".resumed")))
     np.save(folder / "weights.npy", [result.arrays["weight"].numpy() for result in results])
