@@ -1,4 +1,4 @@
-"""A copy of the app with only the files that Flower bundles.
+"""A copy of the app with only the files that `fab-include` lists in pyproject.toml.
 
 `flwr run` walks the whole app folder before it drops the files that do not belong in the bundle. In a
 checkout that includes the virtual environment: 63,097 files and 11 CPU seconds per run, where a copy of the
@@ -8,6 +8,7 @@ sources takes 2.
 from __future__ import annotations
 
 import shutil
+import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib.metadata import distributions
@@ -17,7 +18,6 @@ from symphony_fl.storage.temporary import temporary_folder
 
 FILES = {"pyproject.toml": "extra_metadata/pyproject.toml", "LICENSE": "licenses/LICENSE"}
 """Files of a checkout, and their places in an installed wheel's metadata."""
-PACKAGES = ("symphony_fl", "strategies", "clients", "recipes")
 NAME = "app"  # Flower rejects app folders with underscores in their names, and temporary names may hold some
 
 
@@ -29,9 +29,20 @@ def staged(app: Path) -> Iterator[Path]:
         copy.mkdir()
         for name in FILES:
             (copy / name).write_text(_read_project_file(app, name), encoding="utf-8")
-        for name in PACKAGES:
-            shutil.copytree(app / name, copy / name, ignore=shutil.ignore_patterns("__pycache__"))
+        for file in _list_package_files(app):
+            target = copy / file.relative_to(app)
+            target.parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(file, target)
         yield copy
+
+
+def _list_package_files(app: Path) -> Iterator[Path]:
+    """Yield the files of `fab-include`, apart from `FILES`. Each pattern is a glob from the app's root."""
+    project = tomllib.loads(_read_project_file(app, "pyproject.toml"))
+    for pattern in project["tool"]["flwr"]["app"]["fab-include"]:
+        glob = pattern.removeprefix("/")
+        if glob not in FILES:
+            yield from (file for file in app.glob(glob) if file.is_file())
 
 
 def _read_project_file(app: Path, name: str) -> str:

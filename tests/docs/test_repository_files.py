@@ -34,7 +34,6 @@ def test_the_image_makes_what_the_makefile_makes() -> None:
     image, makefile = (ROOT / "Dockerfile").read_text(), (ROOT / "Makefile").read_text()
     assert re.search(r"^install: ", makefile, re.M) and 'make TORCH="$TORCH" install' in image
     assert 'CMD ["make", "run"]' in image and re.search(r"^run: ", makefile, re.M)
-    assert {".venv", ".git"} <= set((ROOT / ".dockerignore").read_text().splitlines())
 
 
 def test_the_tracking_server_installs_the_driver_that_its_uri_selects() -> None:

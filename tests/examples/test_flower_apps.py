@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 import torch
-from checkout import ROOT, copy_checkout
+from checkout import ROOT
 from flwr.cli.build import build_fab_from_disk
 from peft import AutoPeftModelForCausalLM
 from random_models import character_tokenizer, save_random_model
@@ -35,15 +35,13 @@ def read_bundle(app: Path) -> dict[str, bytes]:
     return {name: bundle.read(name) for name in bundle.namelist() if not name.startswith(".info/")}
 
 
-def test_examples_build_without_changing_the_root_app(tmp_path: Path) -> None:
-    assert "gossip_cnn/task.py" in read_bundle(CNN)
-    assert "gossip_trl/tickets.jsonl" in read_bundle(TRL)
-    root = copy_checkout(tmp_path / "app")
-    before = read_bundle(root)
-    for example in (CNN, TRL):
-        shutil.copytree(example, root / "examples" / example.name)
-    after = read_bundle(root)
-    assert {name: data for name, data in after.items() if not name.startswith("examples/")} == before
+@pytest.mark.parametrize(("app", "package"), [(CNN, "gossip_cnn"), (TRL, "gossip_trl")], ids=["cnn", "trl"])
+def test_an_example_bundles_its_package_and_no_file_of_the_user(app, package, tmp_path):
+    own = {f"{package}/{file.name}" for file in (app / package).glob("*.*")}
+    copy = shutil.copytree(app, tmp_path / "app")
+    for name in ("rows.jsonl", "notes.md", "prepare.py", f"{package}/rows.jsonl", f"{package}/rows.json"):
+        (copy / name).write_text("private")
+    assert set(read_bundle(copy)) == own | {"LICENSE", "README.md", "pyproject.toml"}
 
 
 @pytest.mark.parametrize("app", [CNN, TRL], ids=["cnn", "trl"])

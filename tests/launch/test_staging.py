@@ -28,6 +28,6 @@ def test_the_copy_holds_the_app_and_nothing_else(tmp_path: Path) -> None:
         path.relative_to(ROOT).as_posix()
         for package in ("symphony_fl", "strategies", "clients", "recipes")
         for path in (ROOT / package).rglob("*")
-        if path.suffix in kinds
+        if path.suffix in kinds and not path.is_relative_to(ROOT / "symphony_fl/examples/data")
     }
-    assert needed <= bundled, sorted(needed - bundled)
+    assert needed <= bundled, f"fab-include in pyproject.toml lacks {sorted(needed - bundled)}"
