@@ -45,9 +45,12 @@ class AgentLoop(RoundLoop[Report]):
         clock: Callable[[], float] = time.monotonic,
         wall_clock: Callable[[], float] = time.time,
     ) -> None:
-        exchange, options, folder = agent.exchange, agent.recipe.strategy, agent.home.folder
+        exchange = agent.exchange
+        options = agent.recipe.strategy
+        folder = agent.home.folder
         assert isinstance(exchange, ReplicatedExchange) and isinstance(options, AutonomousOptions)
-        self.agent, self.exchange = agent, exchange
+        self.agent = agent
+        self.exchange = exchange
         limits = exchange.max_update_bytes, MAX_HEADER_BYTES + 8 * exchange.layout.size
         terms = Terms(exchange.session.run, assignment.operator, exchange.span, *limits, agent.recipe.agents)
         super().__init__(agent.number, agent.key, folder, terms, options, assignment, clock, wall_clock)
@@ -111,7 +114,8 @@ class AgentLoop(RoundLoop[Report]):
         return f"{classify_failure(error)}; see its logs/agent.log"
 
     def _change_members(self, schedule: Schedule, joiners: Mapping[int, str]) -> None:
-        agent, state = self.agent, self.agent.state
+        agent = self.agent
+        state = self.agent.state
         agent.admit({member: did for member, did in joiners.items() if str(member) not in state.roster}, b"")
         if schedule == self.exchange.schedule:
             return
@@ -134,7 +138,8 @@ class AgentLoop(RoundLoop[Report]):
 
     def _advance(self, round: int) -> Report | None:
         """Evaluate if the interval has passed or the agent has no scores to bid with; otherwise train `round`."""
-        previous, interval = self._own_round, self.agent.recipe.tasks.evaluate_every
+        previous = self._own_round
+        interval = self.agent.recipe.tasks.evaluate_every
         is_due = (
             self.round > self._evaluated
             and previous % interval == 0
@@ -148,7 +153,8 @@ class AgentLoop(RoundLoop[Report]):
         except Exception as error:
             report = None
             self._note_failed_evaluation(previous, error)
-        self._needs_scores, self._evaluated = False, previous
+        self._needs_scores = False
+        self._evaluated = previous
         if is_due and report is not None:
             self.backlog.add("evaluate", previous, self._describe(report))
         return report
@@ -166,8 +172,11 @@ class AgentLoop(RoundLoop[Report]):
         divide its change by its share of the steps. That amplifies the noise of a few AdamW steps, whose length grows
         with the root of their number, so the divisor is the share's root.
         """
-        recipe, full = self.agent.recipe, self.agent.recipe.learner.steps
-        speeds = {n: seconds for n, seconds in self._list_speeds(round - 2).items() if n != self.number}
+        recipe = self.agent.recipe
+        full = self.agent.recipe.learner.steps
+        speeds = {
+            n: seconds for n, seconds in self._logbook.list_speeds(round - 2).items() if n != self.number
+        }
         faster = [n for n, seconds in speeds.items() if is_slower(self._pace.seconds, seconds)]
         unique = set(recipe.skills_of(self.number)).difference(*map(recipe.skills_of, faster))
         # A few steps on rewards alone are too noisy, and feedback has its own steps.
@@ -191,10 +200,14 @@ class AgentLoop(RoundLoop[Report]):
         self.agent.begin()
         with self.lock:
             counts = self._total_counts()
-            self.agent.count(counts | {"seconds/wait": self.clock() - self._idle_since})
+            self.agent.count(counts | {"seconds/wait": self._waits.idle_seconds})
             self.counts.clear()
-        agent, (steps, scale), averaged = self.agent, self._plan_steps(round), dict[str, float]()
-        earlier, began, has_trained = agent.copy_state(), self.clock(), None
+        agent = self.agent
+        steps, scale = self._plan_steps(round)
+        averaged: dict[str, float] = {}
+        earlier = agent.copy_state()
+        began = self.clock()
+        has_trained = None
         try:
             has_trained = self._try_training(
                 round, lambda: averaged.update(agent.learn_round(round, steps, scale))
@@ -208,24 +221,28 @@ class AgentLoop(RoundLoop[Report]):
             return None
         share = steps / agent.recipe.learner.steps if steps else 1.0
         self.exchange.stamp = self._pace.record_round(began, self.clock(), share) if has_trained else FAILED
-        agent.count({"failed": 1.0} if not has_trained else {} if share == 1 else {"work_share": share})
+        if has_trained:
+            agent.count({} if share == 1 else {"work_share": share})
+        else:
+            agent.count({"failed": 1.0})
         report = agent.seal_round(round, averaged)
         self.publish()
         self.backlog.add("train", round, self._describe(report))
-        self._idle_since = self.clock()
+        self._waits.idle_since = self.clock()
         return report
 
     def _evaluate_final(self, round: int) -> tuple[Report, dict[str, Any]]:
         self.agent.begin()
         self.agent.commit()
         self.agent.count(self._total_counts())
-        state, shared = self.agent.state, self.agent.state.adapter
-        state.adapter, self._warnings["late"] = choose_final_adapter(self.agent, round)
+        state = self.agent.state
+        shared = self.agent.state.adapter
+        state.adapter, self._logbook.warnings["late"] = choose_final_adapter(self.agent, round)
         try:
             report = self.agent.evaluate(round)
         finally:
             state.adapter = shared
-        self._note_change(np.array_equal(shared, self.agent.initial))
+        self._logbook.note_change(np.array_equal(shared, self.agent.initial))
         logger.info("agent %d: finished after round %d and exported its adapter", self.number, round)
         return report, {"kind": "evaluate", "round": round, **self._describe(report)}
 

@@ -114,9 +114,12 @@ class TreeLoop(AgentLoop):
         Return {parent: {blob id: sum}} to offer, or nothing while waiting. The root instead merges, commits and
         publishes its sum as the round's result.
         """
-        agent_id, round = self.agent.number, self.agent.state.round
-        duty, tree = self._update_duty(alive), self.exchange.build_tree(round)
-        waited, parent = self.clock() - duty.since, tree.find_parent(agent_id, duty.members)
+        agent_id = self.agent.number
+        round = self.agent.state.round
+        duty = self._update_duty(alive)
+        tree = self.exchange.build_tree(round)
+        waited = self.clock() - duty.since
+        parent = tree.find_parent(agent_id, duty.members)
         duty.expired = waited >= (tree.depth + 2) * self.options.max_wait
         if duty.output is None or parent is None:
             inputs = {author: data for author, (sent, data) in self._inputs.items() if sent == round}
@@ -141,7 +144,8 @@ class TreeLoop(AgentLoop):
 
         The wait for sums restarts while some are still training or the set changes, up to `limits.round_timeout`.
         """
-        now, round = self.clock(), self.agent.state.round
+        now = self.clock()
+        round = self.agent.state.round
         if self._duty.round != round:
             self._duty = _Duty(round, now)
         peers = {
@@ -149,7 +153,7 @@ class TreeLoop(AgentLoop):
         }
         members = peers | {self.agent.number}
         is_unsettled = members != self._duty.members or any(alive[peer].round < round for peer in peers)
-        if is_unsettled and now - self._idle_since < self.agent.recipe.limits.round_timeout:
+        if is_unsettled and now - self._waits.idle_since < self.agent.recipe.limits.round_timeout:
             self._duty.since = now
         self._duty.members = members
         return self._duty

@@ -89,11 +89,14 @@ class PeerLoop(RoundLoop[int]):
         app: LocalApp,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        self.replica, self._directory, self._app = replica, directory, app
+        self.replica = replica
+        self._directory = directory
+        self._app = app
         self.progress = directory.read_progress()
         self.progress = self.progress._replace(residual=directory.scratch.store(self.progress.residual[:]))
         self._evaluates = replica.terms.evaluates
-        self._evaluated, self._failed_evaluations = -1, 0
+        self._evaluated = -1
+        self._failed_evaluations = 0
         if data := directory.read("checkpoint"):
             replica.load_checkpoint(self._parse_checkpoint(data))
         del data
@@ -224,12 +227,13 @@ class PeerLoop(RoundLoop[int]):
         self.count(self.replica.merge([progress.update], is_own=True))
         self._commit()
         self.publish()
-        self._idle_since = self.clock()
+        self._waits.idle_since = self.clock()
         return round
 
     def _train(self, round: int) -> tuple[Progress, RecordDict]:
         """Train with the ClientApp. Return the progress to commit, and the reply without its arrays."""
-        client, began = self.replica.build_client(round), self.clock()
+        client = self.replica.build_client(round)
+        began = self.clock()
         content = self._call_app("train", round, client)
         client.stamp = self._pace.record_round(began, self.clock(), 1.0)
         if self.progress.residual:
@@ -243,10 +247,10 @@ class PeerLoop(RoundLoop[int]):
         self._evaluate(round)
         if (earlier := read_summary(self.folder)) and self._attendance.closed:
             if earlier.members != self._count_rounds(round, round):
-                self._warnings["late"] = [
+                self._logbook.warnings["late"] = [
                     "updates that arrived after the end changed the arrays; test them again"
                 ]
-        self._note_change(self.replica.is_unchanged())
+        self._logbook.note_change(self.replica.is_unchanged())
         self._commit()
         self._directory.write_progress(self.progress)
         return round, {"round": round}

@@ -1,6 +1,9 @@
 """Training without a coordinator, shared by autonomous agents and `symphony_fl.flower.Peer`. Imports no torch.
 
-loop.py           the order of merging, training and evaluation
+loop.py           the order of merging, training and evaluation; work.py: the steps that a subclass provides
+waits.py          the limits on waiting for peers; agreement.py: a member's position among them
+admission.py      the checks of joins and revocations
+logbook.py        the members' rounds and speeds so far, and warnings
 pace.py           measured speed, for waits and local work; attendance.py: each member's rounds
 assignment.py     the persisted facts from which a member resumes; progress.py: its state, for display
 network.py        delivery of the loop's packets
