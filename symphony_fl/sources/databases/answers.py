@@ -25,7 +25,9 @@ def run_query(schema: Schema, query: str) -> QueryResult:
         try:
             rows = cast(Rows, database.query(sql, limits))
         except SqlError as error:
-            hint = "; see tasks.rows.exclude and tasks.rows.reveal" * error.detail.endswith("is prohibited")
+            hint = ""
+            if error.detail.endswith("is prohibited"):
+                hint = "; see tasks.rows.exclude and tasks.rows.reveal"
             raise SqlError(error.reason, error.detail + hint) from None
     if not isinstance(schema.source, str):
         return QueryResult(sql, rows.columns, list(rows))

@@ -179,7 +179,8 @@ def _aggregate_bare_columns(select: Any) -> None:
     ]
     aggregates = [node for node in nodes if isinstance(node, exp.AggFunc) and not node.expressions]
     extreme = next((node for node in aggregates if isinstance(node, exp.Min | exp.Max)), None)
-    order = f" ORDER BY :b {'DESC' if isinstance(extreme, exp.Max) else 'ASC'} NULLS LAST" if extreme else ""
+    direction = "DESC" if isinstance(extreme, exp.Max) else "ASC"
+    order = f" ORDER BY :b {direction} NULLS LAST" if extreme else ""
     for node in nodes if keys or aggregates else ():
         if isinstance(node, exp.Column) and node.table and node not in keys:
             node.replace(_fill(f"(array_agg(:a{order}))[1]", node, extreme and extreme.this))

@@ -26,6 +26,7 @@ MAX_QUERY_CHARS = 240
 _DRAWS = 2000  # of a query before its shape counts as impossible; most fail before they are run
 _RUNS = 60  # of the drawn queries
 _PROBE_DRAWS = 200  # within which an agent's tables must give a query of a shape
+_P_COMPOSE_UNLINKED = 0.5  # probability that the grammar writes the question about a table without links
 
 
 @dataclass(frozen=True)
@@ -93,10 +94,11 @@ class Generator:
         for _ in range(draws):
             query: Query | ComposedQuery
             try:
-                table, question = choose(rng, self.tables), ""
+                table = choose(rng, self.tables)
+                question = ""
                 # The grammar needs a noun for the rows, and people mostly look values up in a table without links.
                 can_compose = self.schema.reading.composes and re.match(r"[^\W\d_]{3}\D*$", table)
-                if can_compose and (self.schema.graph[table] or rng.random() < 0.5):
+                if can_compose and (self.schema.graph[table] or rng.random() < _P_COMPOSE_UNLINKED):
                     question, query, *variants = self._compose(rng, table, shape)
                 else:
                     query = SHAPES[shape](QueryBuilder(self.schema, self.schema.tables[table], rng))
@@ -120,7 +122,8 @@ class Generator:
         from symphony_fl.sources.databases.resolver import resolve_query
 
         question, sql = compose_request(self.schema, table, shape, rng)
-        tree, resolved = parse_one(sql, read="sqlite"), resolve_query(self.schema, sql)
+        tree = parse_one(sql, read="sqlite")
+        resolved = resolve_query(self.schema, sql)
         literals = [one.name for one in tree.find_all(exp.Literal) if isinstance(one.parent, exp.Predicate)]
         # A writer need not state a value that the question only implies, such as a flag's 1.
         values = tuple(one for one in literals if contains_words(split_words(question), split_words(one)))

@@ -22,7 +22,9 @@ from symphony_fl.sources.databases.schema import Schema, load_schema
 from symphony_fl.sources.databases.tables import Column, Table
 from symphony_fl.storage.folders import made, symphony_folder, write_atomically
 
-ROWS, CATEGORIES = 40, 8  # of a table, and the values of a text column that repeats
+_P_WHOLE_NUMBER = 0.9
+ROWS = 40  # of a table
+CATEGORIES = 8  # values of a text column that repeats
 _WORDS = (
     "Amber Anchor Autumn Birch Bright Canyon Cedar Copper Crown Delta Falcon Garden Golden Harbor Hollow Iron Juniper "
     "Lantern Maple Meadow Midnight North Orchard Paper Ridge River Salt Silver Sparrow Stone Summer Tide Valley Willow"
@@ -86,7 +88,8 @@ def _declare_table(schema: Schema, table: Table) -> str:
 def _invent_keys(schema: Schema) -> dict[tuple[str, str], list[Cell]]:
     """Return `ROWS` distinct values for each key by (table, column). Only linked keys share any."""
     columns = {(one.table, one.name): one for table in schema.tables.values() for one in table.columns}
-    graph, keys = nx.Graph(), dict[tuple[str, str], list[Cell]]()
+    graph = nx.Graph()
+    keys: dict[tuple[str, str], list[Cell]] = {}
     graph.add_nodes_from(name for name, column in columns.items() if column.kind == "key")
     for link in schema.links:
         graph.add_edges_from(
@@ -128,7 +131,7 @@ def _invent_cell(rng: random.Random, column: Column, name: str) -> Cell:
             return rng.randrange(1995, 2026)
         case "number":
             value = rng.randrange(1, 80 if re.search(r"\bage\b", name) else 10 ** rng.choice((1, 2, 2, 3, 4)))
-            return value if rng.random() < 0.9 else value + 0.5
+            return value if rng.random() < _P_WHOLE_NUMBER else value + 0.5
         case "date":
             moment = datetime(2015, 1, 1) + timedelta(minutes=rng.randrange(5_000_000))
             return str(moment if column.has_times else moment.date())

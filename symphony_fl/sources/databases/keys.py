@@ -93,7 +93,8 @@ def infer_keys(database: Database, tables: dict[str, Table], links: Sequence[Lin
     for column in columns:
         values = [cell for cell in dict.fromkeys(column.cells) if cell not in (None, "")][:100]
         is_telling = sum(any(map(str.isalpha, str(cell))) for cell in values) >= MIN_TEXTS
-        name, is_key = spell_name(column.name), column in keys
+        name = spell_name(column.name)
+        is_key = column in keys
         named = [key for key in keys if _names_table(column, key.table)]
         named += [
             key for key in keys if name == spell_name(key.name) and _SUFFIX.sub("", name) not in ("", name)
@@ -108,7 +109,8 @@ def infer_keys(database: Database, tables: dict[str, Table], links: Sequence[Lin
                 and (rank(column)[0] or not _names_table(column, key.table))
             )
             if is_other and (key in named or frozenset((key.table, column.table)) not in linked):
-                target, listed = quote_name(key.name), ", ".join(map(quote_cell, values))
+                target = quote_name(key.name)
+                listed = ", ".join(map(quote_cell, values))
                 sql = f"SELECT count(DISTINCT {target}) FROM {quote_name(key.table)} WHERE {target} IN ({listed})"
                 with suppress(SqlError):
                     if int(database.query(sql, GOLD_LIMITS)[0][0] or 0) >= MIN_INCLUDED * len(values):
@@ -118,7 +120,8 @@ def infer_keys(database: Database, tables: dict[str, Table], links: Sequence[Lin
 
 def _names_table(column: Column, table: str) -> bool:
     """Return whether a name such as `customer`, `billed_customer_id` or `cust_no` points to `shop_customers`."""
-    name, noun = spell_name(column.name), make_singular(spell_name(table))
+    name = spell_name(column.name)
+    noun = make_singular(spell_name(table))
     stem = _SUFFIX.sub("", name)
     if len(stem) < 3 or _QUANTITY.match(name):
         return False

@@ -72,7 +72,8 @@ _TOPICS = {  # words by which a question can mean a name that it does not hold
 def find_values(schema: Schema, tables: Iterable[Table], question: str) -> dict[Column, list[Cell]]:
     """Return the cells that a question names, by column. A match inside a longer one does not count."""
     words = split_words(question)[:MAX_QUESTION_WORDS]
-    stems, indexes = _stem_words(words), [_index_values(schema, table.name) for table in tables]
+    stems = _stem_words(words)
+    indexes = [_index_values(schema, table.name) for table in tables]
     spans = {
         (start, end): matches
         for start in range(len(words))
@@ -108,7 +109,8 @@ def describe_tables(
     """
     tables = [schema.tables[name] for name in scope or schema.tables]
     stems = _stem_words(split_words(question))
-    is_auto, width = schema.reading.linking == "auto", sum(len(table.columns) for table in tables)
+    is_auto = schema.reading.linking == "auto"
+    width = sum(len(table.columns) for table in tables)
     if is_auto and width > WHOLE_COLUMNS and not scope:
         tables = _link_tables(schema, question, required)
     elif not is_auto and width > MAX_COLUMNS:
@@ -134,12 +136,11 @@ def describe_tables(
         f"{quote_name(table.name)}({', '.join(quote_name(column.name) for column in table.columns if column in shown)})"
         for table in tables
     ]
-    matches = [
-        f"{f'{quote_name(column.table)}.' * (len(tables) > 1)}{quote_name(column.name)} = {quote_cell(cell)}"
-        for column, cells in values.items()
-        if column in shown
-        for cell in cells[:2]
-    ]
+    matches = []
+    for column, cells in values.items():
+        if column in shown:
+            qualifier = f"{quote_name(column.table)}." if len(tables) > 1 else ""
+            matches += [f"{qualifier}{quote_name(column.name)} = {quote_cell(cell)}" for cell in cells[:2]]
     if schema.reading.composes:  # the resolver derives a join unless there is a choice
         pairs = Counter(frozenset((link.child, link.parent)) for link in links)
         links = [
@@ -183,7 +184,8 @@ def _link_tables(schema: Schema, question: str, required: Collection[Column]) ->
 
 def _weigh_terms(schema: Schema, table: Table, question: str) -> dict[str, float]:
     """Return how strongly each term of the question points to a table: by its name, a column's name, or a cell."""
-    asked, weights = list_terms(question), dict[str, float]()
+    asked = list_terms(question)
+    weights: dict[str, float] = {}
     texts = [(table.name, 2.0), *((column.name, 1.0) for column in table.columns)]
     values = find_values(schema, [table], question).values()
     texts += [(cell, 1.0) for cells in values for cell in cells if isinstance(cell, str)]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from typing import Any
+from typing import Any, NamedTuple
 
 from sqlglot import exp
 
@@ -23,40 +23,85 @@ _MORE = (
 _LESS = "below|under|before|at_most|(less|fewer|lower|smaller|shorter|earlier)( \\w+){0,2} than"
 _EXTREME = "\\w+est|most|least|top|first|last|worst"
 _SORT = "sort\\w*|order|ordered|rank\\w*|alphabetic\\w*"
-_CUES = {  # by a pattern in the SQL: the English words that ask for it, and others that allow it
-    r"avg\(": ("average|mean", "avg"),
-    r"^select \*": ("", "info\\w*|details?|everything|data|records?|rows?"),
-    r"sum\(": ("sum|total(?! (number|count))", "total|many|much|number|combined|overall|most|top"),
-    r"count\(": (
-        "",
-        "many|numbers?|counts?|most|least|fewest|than|at_\\w+|more|only|exactly|often|frequen\\w+",
+
+
+class _Cue(NamedTuple):
+    """An operation, as regular expressions.
+
+    Attributes
+    ----------
+    sql : matches a lower-case query that has the operation
+    asking : English words that require it; by default none
+    allowing : further words that justify it; by default all
+    """
+
+    sql: str
+    asking: str = ""
+    allowing: str = ".*"
+
+
+_CUES = {
+    "average": _Cue(sql=r"avg\(", asking="average|mean", allowing="avg"),
+    "all columns": _Cue(sql=r"^select \*", allowing="info\\w*|details?|everything|data|records?|rows?"),
+    "sum": _Cue(
+        sql=r"sum\(",
+        asking="sum|total(?! (number|count))",
+        allowing="total|many|much|number|combined|overall|most|top",
     ),
-    r"^select((?! from ).)*(count|sum)\(": ("how many|count|(the|total) number of", ".*"),
-    r"max\(| desc\b": (
-        f"{_HIGH}|descending|decreasing|reverse\\w*",
-        f"(?!{_LOW})({_EXTREME})|high|old|desc|any|all",
+    "count": _Cue(
+        sql=r"count\(",
+        allowing="many|numbers?|counts?|most|least|fewest|than|at_\\w+|more|only|exactly|often|frequen\\w+",
     ),
-    r"min\(|order by (?!.* desc\b)": (f"{_LOW}|ascending|increasing", f"(?!{_HIGH})({_EXTREME})|{_SORT}|any"),
-    r" limit ": ("", f"{_EXTREME}|{_HIGH}|{_LOW}"),
-    r" limit |max\(|min\(": (f"{_HIGH}|{_LOW}|(old|young|earli|lat|new)est", ".*"),
-    r"order by": ("sort\\w*|ordered by|order of|alphabetic\\w*|\\w+scending", ".*"),
-    r"group by": ("", f"each|every|per|by|different|than|at_\\w+|more|only|exactly|and the|{_EXTREME}"),
-    r"group by|^(?!.*(count|sum|avg|min|max)\()": ("each|per", ".*"),
-    r" not |<>|except|is null": ("not|no|never|without|except|t", "other|missing|unknown|known|empty"),
-    r" or | in \((?!select)|union": ("or(?! (more|less|fewer|later|earlier|equal))", "and"),
-    r"distinct|group by": ("distinct|different|unique", ".*"),
-    r" like ": (
-        "contain\\w*|substring|letters?",
-        "words?|start\\w*|begin\\w*|end\\w*|like|includ\\w*|in (its|their)",
+    "count or sum as output": _Cue(
+        sql=r"^select((?! from ).)*(count|sum)\(",
+        asking="how many|count|(the|total) number of",
     ),
-    r" >=? ": (_MORE, f"(?!{_LESS})\\w+er|more|since|no|not"),
-    r" <=? ": (_LESS, f"(?!{_MORE})\\w+er|less|until|prior|up to|no|not"),
-    r" [<>]= ": (
-        "at_least (?!one|1)\\w+|at_most|or (more|less|fewer)",
-        "at_least|or|no|not|since|up to|between",
+    "maximum or descending order": _Cue(
+        sql=r"max\(| desc\b",
+        asking=f"{_HIGH}|descending|decreasing|reverse\\w*",
+        allowing=f"(?!{_LOW})({_EXTREME})|high|old|desc|any|all",
     ),
-    r" between ": ("between", "from|range"),
-    r"intersect": ("both", "and|also"),
+    "minimum or ascending order": _Cue(
+        sql=r"min\(|order by (?!.* desc\b)",
+        asking=f"{_LOW}|ascending|increasing",
+        allowing=f"(?!{_HIGH})({_EXTREME})|{_SORT}|any",
+    ),
+    "limit": _Cue(sql=r" limit ", allowing=f"{_EXTREME}|{_HIGH}|{_LOW}"),
+    "extreme": _Cue(sql=r" limit |max\(|min\(", asking=f"{_HIGH}|{_LOW}|(old|young|earli|lat|new)est"),
+    "order": _Cue(sql=r"order by", asking="sort\\w*|ordered by|order of|alphabetic\\w*|\\w+scending"),
+    "groups": _Cue(
+        sql=r"group by",
+        allowing=f"each|every|per|by|different|than|at_\\w+|more|only|exactly|and the|{_EXTREME}",
+    ),
+    "groups unless nothing is aggregated": _Cue(
+        sql=r"group by|^(?!.*(count|sum|avg|min|max)\()",
+        asking="each|per",
+    ),
+    "negation": _Cue(
+        sql=r" not |<>|except|is null",
+        asking="not|no|never|without|except|t",
+        allowing="other|missing|unknown|known|empty",
+    ),
+    "alternatives": _Cue(
+        sql=r" or | in \((?!select)|union",
+        asking="or(?! (more|less|fewer|later|earlier|equal))",
+        allowing="and",
+    ),
+    "distinct values": _Cue(sql=r"distinct|group by", asking="distinct|different|unique"),
+    "text pattern": _Cue(
+        sql=r" like ",
+        asking="contain\\w*|substring|letters?",
+        allowing="words?|start\\w*|begin\\w*|end\\w*|like|includ\\w*|in (its|their)",
+    ),
+    "greater": _Cue(sql=r" >=? ", asking=_MORE, allowing=f"(?!{_LESS})\\w+er|more|since|no|not"),
+    "less": _Cue(sql=r" <=? ", asking=_LESS, allowing=f"(?!{_MORE})\\w+er|less|until|prior|up to|no|not"),
+    "inclusive bound": _Cue(
+        sql=r" [<>]= ",
+        asking="at_least (?!one|1)\\w+|at_most|or (more|less|fewer)",
+        allowing="at_least|or|no|not|since|up to|between",
+    ),
+    "range": _Cue(sql=r" between ", asking="between", allowing="from|range"),
+    "intersection": _Cue(sql=r"intersect", asking="both", allowing="and|also"),
 }
 
 
@@ -64,7 +109,8 @@ class Question:
     """The words of a question, and the names and cells of `tables` that it mentions."""
 
     def __init__(self, schema: Schema, tables: list[Table], text: str) -> None:
-        self.words, self.terms = split_words(text), list_terms(text, has_topics=False)
+        self.words = split_words(text)
+        self.terms = list_terms(text, has_topics=False)
         self.text = re.sub(r"\bat (least|most)\b", r"at_\1", " ".join(self.words))
         self.words += tuple(str(NUMBERS.index(word)) for word in self.words if word in NUMBERS)
         self.cells = [
@@ -111,16 +157,18 @@ class Question:
         sql = re.sub(r"'[^']*'|\"[^\"]*\"", "x", tree.sql("sqlite").lower())
         quoted = set(split_words(spell_name(used)))  # `average` asks for nothing if it is a column's name
         rest = " ".join(word for word in self.text.split() if word not in quoted)
-        for pattern, (asking, allowing) in _CUES.items():
-            if re.search(pattern, sql):
-                counts["added operation"] += not (self.has_cue(asking) or self.has_cue(allowing))
+        for cue in _CUES.values():
+            if re.search(cue.sql, sql):
+                is_justified = self.has_cue(cue.asking) or self.has_cue(cue.allowing)
+                counts["added operation"] += not is_justified
             else:
-                counts["missing operation"] += _has_cue(asking, rest)
+                counts["missing operation"] += _has_cue(cue.asking, rest)
         return counts
 
     def _mentions(self, column: Column) -> bool:
         """Return whether the question has a word of a column's name, a synonym, or an adjective such as `older`."""
-        words, table = spell_name(column.name).split(), list_terms(column.table, has_topics=False)
+        words = spell_name(column.name).split()
+        table = list_terms(column.table, has_topics=False)
         words += [load_phrases()["synonyms"].get(word, "") for word in words]
         terms = list_terms(" ".join(words + (find_entry("adjectives", column) or [])), has_topics=False)
         return bool((terms - table or terms) & self.terms)

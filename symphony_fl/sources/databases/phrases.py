@@ -92,18 +92,40 @@ _ADJECTIVES = {  # by a word of a column's name: the adjective, and the superlat
 _CASES: list[Callable[[str], str]] = [str, str, str.title, str.title, str.lower]
 _REWRITES = 8
 
+# Probabilities
+_P_CAPITALIZE_NAMES = 0.25
+_P_COLUMN_AS_NOUN = 0.5  # for a table without a telling name
+_P_UNPUNCTUATED = 0.15
+_P_QUESTION_MARK = 0.3  # after a request without a question word
+_P_AMOUNT_OF = 0.2  # "the average number of points"
+_P_SUPERLATIVE = 0.5  # "the oldest" for "with the highest age"
+_P_ONE_PREPOSITION = 0.4
+_P_IMPLIED_COLUMN = 0.45
+_P_QUOTED_VALUE = 0.05
+_P_YEAR_AS_TIME = 0.7  # "before 2020" for "less than 2020"
+_P_IMPLIED_TIME_COLUMN = 0.6
+_P_SHORTEN_NAME = 0.35
+_P_KEEP_NAME_START = 0.7  # rather than its end
+
 
 class Phraser:
     """Writes one query as a question."""
 
     def __init__(self, schema: Schema, query: Query, rng: np.random.Generator) -> None:
-        self.schema, self.query, self.rng = schema, query, rng
+        self.schema = schema
+        self.query = query
+        self.rng = rng
         self.table = schema.tables[query.table]
-        self.capitalizes_names = rng.random() < 0.25
+        self.capitalizes_names = rng.random() < _P_CAPITALIZE_NAMES
         self.recase_value = choose(rng, _CASES)
         self.is_named = bool(re.fullmatch(r"[^\W\d_]{3}\D*", self.table.name))
         unused = [one.name for one in self.table.columns if one.kind == "text" and one not in query.columns]
-        nouns = [self.table.name] if self.is_named else unused if unused and rng.random() < 0.5 else _NOUNS
+        if self.is_named:
+            nouns = [self.table.name]
+        elif unused and rng.random() < _P_COLUMN_AS_NOUN:
+            nouns = unused
+        else:
+            nouns = _NOUNS
         self.noun = make_singular(spell_name(choose(rng, nouns)))
 
     def write(self) -> str:
@@ -133,9 +155,10 @@ class Phraser:
         else:
             text = self._ask_order() if query.direction else self._ask_lookup()
         text = " ".join(text.split())
-        if self.rng.random() < 0.15:
+        if self.rng.random() < _P_UNPUNCTUATED:
             return text
-        is_question = re.search(r"\b(what|which|who|when|where|how|can)\b", text) or self.rng.random() < 0.3
+        has_question_word = re.search(r"\b(what|which|who|when|where|how|can)\b", text)
+        is_question = has_question_word or self.rng.random() < _P_QUESTION_MARK
         return text[0].upper() + text[1:] + ("?" if is_question else ".")
 
     def _fill(self, templates: str | Sequence[str], **parts: str) -> str:
@@ -146,7 +169,8 @@ class Phraser:
 
     def _ask_lookup(self) -> str:
         """Phrase a query that selects columns without aggregating or sorting, such as `what is the price of ...`."""
-        column, filters = self.query.selected[0], self.query.filters
+        column = self.query.selected[0]
+        filters = self.query.filters
         name = " and ".join(map(self._name_column, self.query.selected))
         parts = {
             "s": name,
@@ -191,7 +215,8 @@ class Phraser:
 
     def _ask_count(self) -> str:
         """Phrase a count of rows or of distinct values, such as `how many orders are there ...`."""
-        filters, counted = self._phrase_filters(), self.query.argument
+        filters = self._phrase_filters()
+        counted = self.query.argument
         if counted is not None:
             templates = "how many different {x} are there {f}|{ask} number of distinct {x} {f}"
             return self._fill(templates, x=make_plural(self._name_column(counted)), f=filters)
@@ -213,22 +238,25 @@ class Phraser:
             templates += "|{f}, what is the {a} {s}|{ask} {a} {s} {f}"
             if self.query.aggregate in ("MIN", "MAX") and not self.query.joins:
                 templates += "|which {s} is the {a} one {f}"
-        name, function = self._name_column(self.query.argument), self._name_function(self.query.argument)
+        name = self._name_column(self.query.argument)
+        function = self._name_function(self.query.argument)
         if (
             self.query.argument.kind == "number"
             and not function.startswith("sum")
-            and self.rng.random() < 0.2
+            and self.rng.random() < _P_AMOUNT_OF
         ):
             name = f"{choose(self.rng, ['number', 'amount'])} of {name}"
         return self._fill(templates, a=function, s=name, f=self._phrase_filters())
 
     def _ask_order(self) -> str:
         """Phrase a sorted query: the top row, the top n rows, or all rows in order."""
-        query, column = self.query, self.query.selected[0]
+        query = self.query
+        column = self.query.selected[0]
         assert query.order is not None
         name = self.noun if self._is_label(column) else self._name_column(column)
         extreme = self._name_function(query.order, "MAX" if query.direction == "DESC" else "MIN")
-        if query.limit == 1 and (adjectives := _find_adjectives(query.order)) and self.rng.random() < 0.5:
+        adjectives = _find_adjectives(query.order)
+        if query.limit == 1 and adjectives and self.rng.random() < _P_SUPERLATIVE:
             extreme = self._fill(adjectives[1 if query.direction == "DESC" else 2])
             templates = "{ask} {a} {s} {f}|which {s} {f} is the {a}"
         elif query.limit == 1:
@@ -249,10 +277,8 @@ class Phraser:
         parts = {"g": self._name_column(query.selected[0]), "f": self._phrase_filters()}
         if query.argument is None:
             measure = f"number of {make_plural(self.noun)}"
-            listing, top = (
-                "|how many {nouns} {f} are there in each {g}",
-                "|which {g} has the {most} {nouns} {f}",
-            )
+            listing = "|how many {nouns} {f} are there in each {g}"
+            top = "|which {g} has the {most} {nouns} {f}"
         else:
             measure = f"{self._name_function(query.argument)} {self._name_column(query.argument)}"
             listing = top = ""
@@ -266,7 +292,9 @@ class Phraser:
     def _phrase_filters(self) -> str:
         """Return all WHERE conditions as one phrase, such as `with city Lyon and age over 30`; empty without any."""
         phrases = list(map(self._phrase_filter, self.query.filters))
-        if len(phrases) > 1 and self.rng.random() < 0.4:  # only the first keeps its preposition
+        if (
+            len(phrases) > 1 and self.rng.random() < _P_ONE_PREPOSITION
+        ):  # only the first keeps its preposition
             phrases[1:] = [
                 re.sub(r"^(with|when|where|that ha[sd]|having|if) ", "", one) for one in phrases[1:]
             ]
@@ -278,12 +306,16 @@ class Phraser:
         phrases = self._phrase_filters()
         verb = choose(self.rng, [verb, verb, "had"])
         predicate, count = re.subn(r"^(with|that ha[sd]|that have|having) ", f"{verb} ", phrases)
-        return predicate if count else f"{'were' if verb == 'have' else 'was'} {phrases}"
+        if count:
+            return predicate
+        return f"were {phrases}" if verb == "have" else f"was {phrases}"
 
     def _phrase_filter(self, condition: Filter) -> str:
         """Return a random phrase for one WHERE condition, such as `with a price under 3`."""
-        column, operator = condition.column, condition.operator
-        name, value = self._name_column(column), " and ".join(map(self._spell, condition.values))
+        column = condition.column
+        operator = condition.operator
+        name = self._name_column(column)
+        value = " and ".join(map(self._spell, condition.values))
         if operator in _MISSING:
             return self._fill(_MISSING[operator], c=name)
         if column.kind == "flag":
@@ -292,16 +324,18 @@ class Phraser:
             )
             return self._fill("that are {c}|that is {c}|marked as {c}", c=state)
         if operator == "=":
-            if self._is_implied(condition) and self.rng.random() < 0.45:
+            if self._is_implied(condition) and self.rng.random() < _P_IMPLIED_COLUMN:
                 is_time = column.kind in ("year", "date")
                 return self._fill(["in {v}", "on {v}", "for {v}"] if is_time else _BARE, v=value)
             if name.endswith(" by"):
                 return f"{name} {value}"
-            return self._fill(_EQUALITIES, c=name, v=f'"{value}"' if self.rng.random() < 0.05 else value)
-        if column.kind == "date" or (column.kind == "year" and self.rng.random() < 0.7):
+            if self.rng.random() < _P_QUOTED_VALUE:
+                value = f'"{value}"'
+            return self._fill(_EQUALITIES, c=name, v=value)
+        if column.kind == "date" or (column.kind == "year" and self.rng.random() < _P_YEAR_AS_TIME):
             relation = self._fill(_TIME_COMPARISONS[operator])
             is_only = sum(other.kind == column.kind for other in self.table.columns) == 1
-            if is_only and column.table == self.table.name and self.rng.random() < 0.6:
+            if is_only and column.table == self.table.name and self.rng.random() < _P_IMPLIED_TIME_COLUMN:
                 return f"{relation} {value}"
             return self._fill(_RANGES[:5], c=name, o=relation, v=value)
         return self._fill(_RANGES, c=name, o=self._fill(_COMPARISONS[operator]), v=value)
@@ -315,12 +349,12 @@ class Phraser:
     def _name_column(self, column: Column) -> str:
         """Return a column's name as words, at times cut to an unambiguous part. A joined column names its table."""
         words = spell_name(column.name).split()
-        if len(words) > 1 and words[-1] != "by" and self.rng.random() < 0.35:
+        if len(words) > 1 and words[-1] != "by" and self.rng.random() < _P_SHORTEN_NAME:
             others = [
                 spell_name(one.name) for one in self.schema.tables[column.table].columns if one != column
             ]
             count = int(self.rng.integers(1, len(words)))
-            part = words[:count] if self.rng.random() < 0.7 else words[-count:]
+            part = words[:count] if self.rng.random() < _P_KEEP_NAME_START else words[-count:]
             if len("".join(part)) > 3 and not any(set(part) <= set(other.split()) for other in others):
                 words = part
         name = " ".join(words)
@@ -351,7 +385,8 @@ class Phraser:
         tables = [frozenset((link.child, link.parent)) for link in self.schema.links]
         if any(tables.count(frozenset((link.child, link.parent))) > 1 for link in self.query.joins):
             return False
-        text, table = spell_cell(condition.values[0]), self.schema.tables[condition.column.table]
+        text = spell_cell(condition.values[0])
+        table = self.schema.tables[condition.column.table]
         return len(text) > 3 and list(find_values(self.schema, [table], text)) == [condition.column]
 
     def _find_question_word(self, column: Column) -> str:

@@ -64,14 +64,17 @@ def _connect(url: str, seconds: float) -> Iterator[Any]:
     options |= {"client_encoding": "utf8", "connect_timeout": None if "connect_timeout=" in url else 10}
     try:
         with closing(psycopg.connect(f"postgresql://{url.partition('://')[2]}", **options)) as connection:
-            connection.read_only, connection.isolation_level = True, psycopg.IsolationLevel.REPEATABLE_READ
+            connection.read_only = True
+            connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
             connection.execute(
                 f"SET LOCAL statement_timeout = {round(1000 * seconds)}; SET LOCAL TimeZone = UTC; "
                 "SET LOCAL DateStyle = ISO; SET LOCAL standard_conforming_strings = on"
             )
             yield connection
     except psycopg.Error as error:
-        hint = "; passwords are never stored, so set PGPASSWORD or use ~/.pgpass" * ("password" in str(error))
+        hint = ""
+        if "password" in str(error):
+            hint = "; passwords are never stored, so set PGPASSWORD or use ~/.pgpass"
         raise DataError(f"{url}: {get_first_line(error)}{hint}") from None
 
 
@@ -147,7 +150,9 @@ def _copy_rows(
         f"CASE WHEN length(CAST({sql} AS text)) <= {SNAPSHOT_CHARS} THEN {sql} END"
         for _, sql in entry["columns"].values()
     ]
-    select, order, parts = f"SELECT {', '.join(cells)} FROM {entry['name']}", "", []
+    select = f"SELECT {', '.join(cells)} FROM {entry['name']}"
+    order = ""
+    parts = []
     for child, owns, parent, targets in keys:
         if child == table and not parent:
             order = f"ORDER BY {', '.join(f'{quote(one)} DESC' for one in owns)}"

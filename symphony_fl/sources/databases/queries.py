@@ -88,10 +88,8 @@ class Query:
 
     def _format_filter(self, condition: Filter) -> str:
         """Return a condition as SQL. Dates with a time of day are compared by day."""
-        name, literals = (
-            self._format_column(condition.column),
-            " AND ".join(map(quote_cell, condition.values)),
-        )
+        name = self._format_column(condition.column)
+        literals = " AND ".join(map(quote_cell, condition.values))
         if condition.operator == "YEAR":
             return f"strftime('%Y', {name}) = {literals}"
         if condition.column.has_times and condition.values:  # the values are days

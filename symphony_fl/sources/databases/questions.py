@@ -154,16 +154,16 @@ def _convert_row(
 
     Its SQL is run as a check, and a database that it names is relative to `folder`. Raises RowError if it is unusable.
     """
-    question, sql, result = (
-        " ".join(_read_text(row, "question").split()),
-        _read_text(row, "sql"),
-        row.get("result"),
-    )
+    question = " ".join(_read_text(row, "question").split())
+    sql = _read_text(row, "sql")
+    result = row.get("result")
     if not 0 < len(question) <= MAX_QUESTION_CHARS:
         raise RowError(f"the question must have 1 to {MAX_QUESTION_CHARS:,} characters")
     if not sql and isinstance(result, str) and _IS_QUERY.match(result):
-        sql, result = result.strip(), None
-    sql, rows = _join_lines(sql), [] if sql else _read_result(result)
+        sql = result.strip()
+        result = None
+    rows = [] if sql else _read_result(result)
+    sql = _join_lines(sql)
     if "://" in (name := _read_text(row, "database")):
         if not (schemas := [schema for schema in schemas if schema.source == take_password(name)]):
             raise RowError("its database is a URL that the run does not train on; correct or remove it")
@@ -226,14 +226,20 @@ def _read_result(value: Any) -> list[list[Any]]:
         raise RowError(
             "no SQL and no result; for an empty result give the SQL, since many queries return no rows"
         )
-    rows = value if isinstance(value, list) else [value.strip() if isinstance(value, str) else value]
-    rows = [
-        list(row.values()) if isinstance(row, dict) else row if isinstance(row, list) else [row]
-        for row in rows
-    ]
+    if isinstance(value, str):
+        value = value.strip()
+    rows = value if isinstance(value, list) else [value]
+    rows = [_list_cells(row) for row in rows]
     if any(isinstance(cell, list | dict) for row in rows for cell in row):
         raise RowError("the result must be a value, a list of values or a list of rows")
     return [[cell if isinstance(cell, int | float | None) else to_text(cell) for cell in row] for row in rows]
+
+
+def _list_cells(row: Any) -> list[Any]:
+    """Return the cells of a row that is an object, a list or a single value."""
+    if isinstance(row, dict):
+        return list(row.values())
+    return row if isinstance(row, list) else [row]
 
 
 def _check_query(schema: Schema, sql: str, scope: Sequence[str], result: Any) -> None:

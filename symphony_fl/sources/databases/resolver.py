@@ -59,7 +59,8 @@ def resolve_query(schema: Schema, query: str) -> Resolved:
         tree = parse_one(query, read="sqlite") if len(query) <= MAX_QUERY_CHARS else None
         if not isinstance(tree, exp.Query) or tree.find(exp.With):
             return Resolved(query)
-        written, scopes = tree.sql("sqlite"), dict[int, _Scope]()
+        written = tree.sql("sqlite")
+        scopes: dict[int, _Scope] = {}
         for select in list(tree.find_all(exp.Select)):  # outer ones first
             scopes[id(select)] = _Scope(schema, select, scopes.get(id(select.parent_select)))
             scopes[id(select)].resolve()
@@ -105,7 +106,10 @@ class _Scope:
     """One SELECT, which `resolve` rewrites in place. `aliases` maps the names of its sources to tables."""
 
     def __init__(self, schema: Schema, select: Any, outer: _Scope | None) -> None:
-        self.schema, self.select, self.outer, self.guesses = schema, select, outer, 0
+        self.schema = schema
+        self.select = select
+        self.outer = outer
+        self.guesses = 0
         self.aliases: dict[str, str] = {}
         self.columns: list[Column] = []
 
@@ -180,7 +184,8 @@ class _Scope:
 
     def _bind(self, node: Any) -> tuple[str, Column] | None:
         """Return a name's source and column, adding the source if needed. None: it is not a column's name."""
-        tables, alias = tuple(dict.fromkeys(self.aliases.values())), self._find_alias(node.table)
+        tables = tuple(dict.fromkeys(self.aliases.values()))
+        alias = self._find_alias(node.table)
         is_own = any(self._has_column(table, node.name) for table in tables)
         outputs = {one.alias.lower() for one in self.select.expressions} | {"rowid"}
         if node.is_star or (
@@ -204,7 +209,12 @@ class _Scope:
         ):
             return None  # SQLite reads it as text
         named = self.schema.find_table(node.table)
-        owner = self.aliases[alias] if alias else named.name if named else ""
+        if alias:
+            owner = self.aliases[alias]
+        elif named:
+            owner = named.name
+        else:
+            owner = ""
         column = find_column(self.schema, tables, node.name, owner)
         self.guesses += column.name.lower() != node.name.lower()
         column = self._bind_value(node, column, tables)
@@ -289,7 +299,8 @@ def _split_contradiction(tree: Any) -> Any:
 
 def _excludes(first: Any, second: Any) -> bool:
     """Return whether conditions have the form `x = a` and `x = b`, or `x < a` and `x > b` with a at most b."""
-    one, other = first.expression, second.expression
+    one = first.expression
+    other = second.expression
     if first.this != second.this or not (isinstance(one, exp.Literal) and isinstance(other, exp.Literal)):
         return False
     if isinstance(first, exp.LT) and isinstance(second, exp.GT) and one.is_number and other.is_number:
@@ -299,7 +310,8 @@ def _excludes(first: Any, second: Any) -> bool:
 
 def _equate(link: Link, aliases: dict[str, str]) -> Any:
     """Return the condition of a foreign key, between the sources that `aliases` gives for its tables."""
-    child, parent = _identify(aliases[link.child]), _identify(aliases[link.parent])
+    child = _identify(aliases[link.child])
+    parent = _identify(aliases[link.parent])
     pairs = zip(map(_identify, link.columns), map(_identify, link.targets), strict=True)
     return exp.and_(*(exp.column(one, child).eq(exp.column(other, parent)) for one, other in pairs))
 

@@ -13,7 +13,8 @@ from symphony_fl.sources.databases.schema import Schema
 from symphony_fl.sources.databases.scoring import selects_constant
 
 SHOWN_ROWS = 20
-MAX_CELL_CHARS, MAX_ROW_CHARS = 60, 150
+MAX_CELL_CHARS = 60
+MAX_ROW_CHARS = 150
 
 
 def describe_result(schema: Schema, completion: str) -> str:
@@ -36,8 +37,7 @@ def _format_cell(cell: Cell) -> str:
     """Format a SQL value on one line of limited length: None as NULL, bytes as their count, a float to 10 digits."""
     if isinstance(cell, bytes):
         return f"<{len(cell):,} bytes>"
-    return (
-        "NULL"
-        if cell is None
-        else printable(f"{cell:.10g}" if isinstance(cell, float) else str(cell), MAX_CELL_CHARS)
-    )
+    if cell is None:
+        return "NULL"
+    text = f"{cell:.10g}" if isinstance(cell, float) else str(cell)
+    return printable(text, MAX_CELL_CHARS)

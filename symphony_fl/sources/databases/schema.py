@@ -106,18 +106,22 @@ class Schema:
 
     def rewrite(self, sql: str, hidden: Sequence[str], *, is_limited: bool = False) -> str:
         """Return a query with a WITH clause, if it needs one to convert columns or to keep `hidden` ones out of `*`."""
-        text, clauses = sql.lower().replace('""', '"'), []
+        text = sql.lower().replace('""', '"')
+        clauses = []
         has_star = _STAR.search(text)
         for table in (table for table in self.tables.values() if table.name.lower() in text):
-            name, prefix = quote_name(table.name), f"{table.name.lower()}."
+            name = quote_name(table.name)
+            prefix = f"{table.name.lower()}."
             reads_all = (has_star or "natural" in text) and len(table.columns) <= COLUMNS
             columns = [one for one in table.columns if reads_all or one.name.lower() in text]
             outputs = [
-                f"{one.conversion} AS " * one.is_converted_in(sql) + quote_name(one.name)
+                f"{one.conversion} AS {quote_name(one.name)}"
+                if one.is_converted_in(sql)
+                else quote_name(one.name)
                 for one in columns
                 if prefix + one.name.lower() not in hidden
             ]
-            limit = f" LIMIT {PRACTICE_ROWS}" * (is_limited and table.size > PRACTICE_ROWS)
+            limit = f" LIMIT {PRACTICE_ROWS}" if is_limited and table.size > PRACTICE_ROWS else ""
             hides = has_star and any(one.startswith(prefix) for one in hidden)
             if f" FROM main.{name}" not in sql and (
                 limit or hides or any(one.is_converted_in(sql) for one in columns)
@@ -155,7 +159,8 @@ def read_day() -> str:
 def load_schema(source: str | Path, reading: Reading = DEFAULT_READING) -> Schema:
     """Return the schema of an SQLite file, sheets or a server, cached until its file changes. Raises DataError."""
     source = take_password(str(source)) if is_postgres_url(str(source)) else Path(source).expanduser()
-    path, key = locate_database(source, reading), (source, reading)
+    path = locate_database(source, reading)
+    key = (source, reading)
     stamp = stamp_database(path)
     if key not in _loaded or _loaded[key][0] != stamp:
         if key in _loaded or len(_loaded) == _CACHED:
@@ -285,7 +290,8 @@ def _choose_conversion(
     database: Database, table: str, column: str, sample: list[Cell], limits: SqlLimits
 ) -> str:
     """Return the SQL that reads Unix times as dates, or blanks among numbers or dates as NULL, if needed."""
-    name, values = quote_name(column), [cell for cell in sample if cell is not None and str(cell).strip()]
+    name = quote_name(column)
+    values = [cell for cell in sample if cell is not None and str(cell).strip()]
     numbers = [cell for cell in values if isinstance(cell, int | float)]
     if not values or not (numbers == values or all(_DATE.fullmatch(str(cell)) for cell in values)):
         return ""
@@ -342,7 +348,11 @@ def _read_numerals(name: str, cells: Sequence[Cell]) -> tuple[Cell, ...]:
     are_numbers = all(isinstance(one, str) and len(one) <= 15 and _NUMBER.fullmatch(one) for one in texts)
     if not texts or not are_numbers or _CODE_NAME.search(spell_name(name)):
         return ()
-    return tuple((float(cell) if "." in str(cell) else int(cell)) if cell else None for cell in cells)
+    return tuple(_parse_number(cell) if cell else None for cell in cells)
+
+
+def _parse_number(cell: str | bytes | float) -> int | float:
+    return float(cell) if "." in str(cell) else int(cell)
 
 
 def _infer_kind(name: str, cells: Sequence[Cell], is_key: bool) -> Kind:

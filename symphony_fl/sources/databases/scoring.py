@@ -146,7 +146,8 @@ def is_lucky(expected: Expected, query: str) -> bool:
     """
     from sqlglot import exp
 
-    tree, words = parse(query), split_words(expected.question)
+    tree = parse(query)
+    words = split_words(expected.question)
     tables = list_tables(expected.schema, tree)
     names = _list_names(tables, tree)
     if not tables or not all(_reads_data(output, names) for output in tree.selects):

@@ -16,6 +16,20 @@ from symphony_fl.sources.databases.schema import Column, Link, Schema, Table, is
 
 T = TypeVar("T")
 _ORDERED = ("number", "year", "date")
+_AGGREGATES = {"number": ("MIN", "MAX", "AVG", "SUM"), "year": ("MIN", "MAX", "AVG"), "date": ("MIN", "MAX")}
+_MAX_DISTINCT_SHARE = 0.8  # of the cells of a column that groups
+
+# Probabilities
+_P_KEY_AS_OUTPUT = 0.2
+_P_YEAR_OF_DATE = 0.4
+_P_COMPARISON = 0.3  # rather than an equality
+_P_SECOND_JOIN = 0.25
+_P_ROUND_BOUND = 0.5
+_P_SECOND_OUTPUT = 0.05
+_P_COUNT_DISTINCT = 0.15
+_P_GROUP_AGGREGATE = 0.5  # rather than a count
+_P_ALL_GROUPS = 0.6  # rather than the top one
+_P_JOINED_GROUP_COUNT = 0.5
 
 
 class NoQuery(Exception):
@@ -33,7 +47,9 @@ class QueryBuilder:
     """Draws the parts of one query. Its filters all hold for one random row, and no column is used twice."""
 
     def __init__(self, schema: Schema, table: Table, rng: np.random.Generator) -> None:
-        self.schema, self.table, self.rng = schema, table, rng
+        self.schema = schema
+        self.table = table
+        self.rng = rng
         self.row = choose(rng, range(len(table.columns[0].cells)))
         keys = {name for link in schema.links if link.child == table.name for name in link.columns}
         self.free = [column for column in table.columns if not (column.name in keys and column.kind == "key")]
@@ -46,7 +62,7 @@ class QueryBuilder:
 
     def take_output(self) -> Column:
         """Take an unused column to select: one with a short value in the drawn row, and only rarely a key."""
-        takes_key = self.rng.random() < 0.2
+        takes_key = self.rng.random() < _P_KEY_AS_OUTPUT
         return self.take(
             lambda column: is_nameable(column.cells[self.row]) and (takes_key or column.kind != "key")
         )
@@ -64,7 +80,7 @@ class QueryBuilder:
         cell = self._get_value(column)
         if cell is None or column.kind not in _ORDERED:
             return Filter(column, "IS NULL" if cell is None else "IS NOT NULL")
-        if column.kind == "date" and self.rng.random() < 0.4:
+        if column.kind == "date" and self.rng.random() < _P_YEAR_OF_DATE:
             return Filter(column, "YEAR", (str(cell)[:4],))
         bounds = sorted({self._draw_bound(column, other) for other in column.cells if other is not None})
         low = [bound for bound in bounds if bound < cell]  # type: ignore[operator]
@@ -77,14 +93,16 @@ class QueryBuilder:
         """Return filters on unused columns, mostly equalities. Their number is drawn uniformly from `counts`."""
         filters = []
         for _ in range(choose(self.rng, counts)):
-            compares = self.rng.random() < 0.3 and any(column.kind in _ORDERED for column in self.free)
+            compares = self.rng.random() < _P_COMPARISON and any(
+                column.kind in _ORDERED for column in self.free
+            )
             filters.append(self.draw_comparison() if compares else self.draw_equality())
         return tuple(filters)
 
     def draw_aggregate(self) -> Query:
         """Return MIN, MAX, SUM or AVG of a column, without filters."""
         column = self.take(lambda column: column.kind in _ORDERED)
-        functions = ("MIN", "MAX", "AVG", "SUM")[: {"date": 2, "year": 3}.get(column.kind, 4)]
+        functions = _AGGREGATES[column.kind]
         return Query(self.table.name, aggregate=choose(self.rng, functions), argument=column)
 
     def draw_path(self) -> tuple[tuple[Link, ...], QueryBuilder]:
@@ -92,8 +110,10 @@ class QueryBuilder:
 
         Raises NoQuery if the walk ends early, or if a question could not identify its keys.
         """
-        graph, names = self.schema.graph, [self.table.name]
-        for _ in range(1 + (self.rng.random() < 0.25)):
+        graph = self.schema.graph
+        names = [self.table.name]
+        length = 2 if self.rng.random() < _P_SECOND_JOIN else 1
+        for _ in range(length):
             names.append(choose(self.rng, [name for name in graph[names[-1]] if name not in names]))
         links: tuple[Link, ...] = ()
         for pair in pairwise(names):
@@ -118,13 +138,14 @@ class QueryBuilder:
         if column.kind == "date":
             return str(cell)[:10]
         assert isinstance(cell, int | float)
-        is_rounded = column.kind == "number" and self.rng.random() < 0.5
+        is_rounded = column.kind == "number" and self.rng.random() < _P_ROUND_BOUND
         return float(f"{cell:.2g}") if is_rounded or len(spell_cell(cell)) > 10 else cell
 
 
 def _draw_lookup(builder: QueryBuilder) -> Query:
     """Draw a SELECT of one column, rarely two, with one equality filter."""
-    selected = [builder.take_output() for _ in range(1 + (builder.rng.random() < 0.05))]
+    count = 2 if builder.rng.random() < _P_SECOND_OUTPUT else 1
+    selected = [builder.take_output() for _ in range(count)]
     return Query(builder.table.name, tuple(selected), (builder.draw_equality(),))
 
 
@@ -141,7 +162,9 @@ def _draw_comparison(builder: QueryBuilder) -> Query:
 
 def _draw_count(builder: QueryBuilder) -> Query:
     """Draw a count of rows, or at times of a text column's distinct values, with up to two filters."""
-    counted = builder.take(lambda column: column.kind == "text") if builder.rng.random() < 0.15 else None
+    counted = None
+    if builder.rng.random() < _P_COUNT_DISTINCT:
+        counted = builder.take(lambda column: column.kind == "text")
     return Query(builder.table.name, (), builder.draw_filters([0, 1, 1, 1, 1, 1, 2, 2]), "COUNT", counted)
 
 
@@ -155,8 +178,10 @@ def _draw_order(builder: QueryBuilder) -> Query:
     """Draw a SELECT of a text column sorted by a number or date, usually with a LIMIT, and with at most one filter."""
     rng = builder.rng
     order = builder.take(lambda column: column.kind in _ORDERED and None not in column.cells)
-    selected, filters = builder.take(lambda column: column.kind == "text"), builder.draw_filters([0, 0, 1])
-    direction, limit = choose(rng, ["DESC", "DESC", "ASC"]), choose(rng, [0, 1, 1, 1, 1, 3, 5])
+    selected = builder.take(lambda column: column.kind == "text")
+    filters = builder.draw_filters([0, 0, 1])
+    direction = choose(rng, ["DESC", "DESC", "ASC"])
+    limit = choose(rng, [0, 1, 1, 1, 1, 3, 5])
     return Query(builder.table.name, (selected,), filters, order=order, direction=direction, limit=limit)
 
 
@@ -165,12 +190,16 @@ def _draw_group(builder: QueryBuilder) -> Query:
     rng = builder.rng
     group = builder.take(
         lambda column: (
-            column.kind in ("text", "year") and 1 < len(set(column.cells)) < 0.8 * len(column.cells)
+            column.kind in ("text", "year")
+            and 1 < len(set(column.cells)) < _MAX_DISTINCT_SHARE * len(column.cells)
         )
     )
-    query = builder.draw_aggregate() if rng.random() < 0.5 else Query(builder.table.name, aggregate="COUNT")
+    if rng.random() < _P_GROUP_AGGREGATE:
+        query = builder.draw_aggregate()
+    else:
+        query = Query(builder.table.name, aggregate="COUNT")
     query = replace(query, selected=(group,), filters=builder.draw_filters([0, 0, 0, 1]))
-    if query.aggregate in ("MIN", "MAX") or rng.random() < 0.6:
+    if query.aggregate in ("MIN", "MAX") or rng.random() < _P_ALL_GROUPS:
         return query
     return replace(query, direction=choose(rng, ["DESC", "DESC", "ASC"]), limit=1)
 
@@ -187,7 +216,7 @@ def _draw_join(builder: QueryBuilder) -> Query:
         query = Query(builder.table.name, (builder.take_output(),))
     elif joins[0].parent == builder.table.name:  # the join would repeat the rows that are counted or summed
         raise NoQuery
-    elif kind == "count" or (kind == "group" and builder.rng.random() < 0.5):
+    elif kind == "count" or (kind == "group" and builder.rng.random() < _P_JOINED_GROUP_COUNT):
         query = Query(builder.table.name, aggregate="COUNT")
     else:
         query = builder.draw_aggregate()

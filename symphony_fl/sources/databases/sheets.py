@@ -53,7 +53,8 @@ def list_sheet_files(source: Path) -> list[Path]:
 
 def has_linked_sheets(source: str) -> bool:
     """Return whether a folder holds different tables, of which one names another, as by `customer_id`."""
-    headers, folder = {}, Path(source).expanduser()
+    headers = {}
+    folder = Path(source).expanduser()
     with suppress(DataError, OSError):
         for name, file, sheet in _list_sheets(list_sheet_files(folder) if folder.is_dir() else []):
             first = next((row for _, row in read_records(file, [], sheet=sheet) if isinstance(row, dict)), {})
@@ -68,7 +69,9 @@ def has_linked_sheets(source: str) -> bool:
 def copy_sheets(files: Sequence[Path], target: sqlite3.Connection, reading: Reading) -> dict[str, Any]:
     """Create a table for each file or visible sheet, and return the manifest. Raises DataError for a bad row."""
     others = [one.name for one in files[0].parent.glob("*") if one.suffix in (".xls", ".ods", ".parquet")]
-    notes = [f"Left out (not CSV, TSV or XLSX): {list_names(sorted(others), 5)}"] * bool(others)
+    notes = []
+    if others:
+        notes.append(f"Left out (not CSV, TSV or XLSX): {list_names(sorted(others), 5)}")
     for name, file, sheet in _list_sheets(files):
         if reading.excludes(name, ""):
             target.execute(f"CREATE TABLE {quote(name)} (excluded)")
@@ -77,7 +80,8 @@ def copy_sheets(files: Sequence[Path], target: sqlite3.Connection, reading: Read
             raise DataError(
                 f"{file}: is larger than {MAX_FILE_BYTES >> 20} MB; import it into SQLite or PostgreSQL"
             )
-        table, place = read_table(file, config=sheet), f"{file.name}, sheet {sheet!r}" if sheet else file.name
+        table = read_table(file, config=sheet)
+        place = f"{file.name}, sheet {sheet!r}" if sheet else file.name
         for number, reason in table.skipped:  # counts and sums would be wrong without the row
             raise DataError(f"{place}, row {number}: {reason}")
         notes += table.notes if table else [f"Left out (no rows): {place}"]
@@ -113,7 +117,8 @@ def copy_sheets(files: Sequence[Path], target: sqlite3.Connection, reading: Read
 def _list_sheets(files: Sequence[Path]) -> Iterator[tuple[str, Path, str]]:
     """Yield each table's name, file and sheet. A workbook's only sheet, or `Sheet1`, is named after the file."""
     for file in files:
-        sheets, stem = [""], Path(file.name.removesuffix(".gz")).stem
+        sheets = [""]
+        stem = Path(file.name.removesuffix(".gz")).stem
         if get_format(file) == "XLSX":
             import openpyxl
 
@@ -149,13 +154,18 @@ def _convert_column(
             odd = min(([text for text in filled if cells[text] is None] for cells in readings), key=len)[0]
             notes.append(f"warning: {place} is read as text, because row {texts[odd]} holds {odd!r:.40}")
         return "TEXT", {text: text for text in texts if text not in ("", "NULL", r"\N")}
-    cells, types = complete[0], set(map(type, complete[0].values()))
+    cells = complete[0]
+    types = set(map(type, complete[0].values()))
     if odd := next((text for text in filled if cells[text] != complete[-1][text]), ""):
         problem = f"{place}, row {texts[odd]}: {odd!r} may be {cells[odd]!s} or {complete[-1][odd]!s}"
         if str in types:
             raise DataError(f"{problem}; write dates as YYYY-MM-DD")
         notes.append(f"warning: {problem}, and is read as the former")
-    return "TEXT" if str in types else "REAL" if float in types else "INTEGER", cells
+    if str in types:
+        return "TEXT", cells
+    if float in types:
+        return "REAL", cells
+    return "INTEGER", cells
 
 
 def _read_number(mark: str, other: str, text: str) -> Cell:

@@ -66,7 +66,8 @@ class DatabaseSkill(PromptAnswer):
     reading: Reading = DEFAULT_READING
     candidates: int = 0
     invents_cells: bool = False
-    reads_source, fixed_options = True, ("metric", "template")
+    reads_source = True
+    fixed_options = ("metric", "template")
 
     @property
     def difficulties(self) -> range:
@@ -125,7 +126,8 @@ class DatabaseSkill(PromptAnswer):
 
     def _list_control_tasks(self) -> list[Task]:
         file, queries = load_control()
-        schema, tasks = load_schema(file, self._choose_reading(CONTROL)), []
+        schema = load_schema(file, self._choose_reading(CONTROL))
+        tasks = []
         for question, sql in queries.items():
             prompt = self._render(describe_tables(schema, question), question)
             row = {"database": str(file), "question": question, "result": "[]"}
@@ -245,7 +247,8 @@ class DatabaseSkill(PromptAnswer):
 
     def _read_queries(self, task: Task, completion: str) -> tuple[Expected, str]:
         """Return the expectation and the completion's query. With `candidates`, short forms are completed."""
-        expected, query = self.find_expected(task), extract_query(completion)
+        expected = self.find_expected(task)
+        query = extract_query(completion)
         if not self.candidates:
             return expected, query
         from symphony_fl.sources.databases.resolver import resolve_query  # loads sqlglot
@@ -312,7 +315,8 @@ class DatabaseSkill(PromptAnswer):
 @lru_cache(maxsize=64)
 def _sample_rows(generator: Generator, template: str) -> RowSet:
     """Generate `SAMPLED_TASKS` training questions with a fixed seed, shape by shape, without duplicates."""
-    rng, shapes = np.random.default_rng(_STREAM), generator.shapes
+    rng = np.random.default_rng(_STREAM)
+    shapes = generator.shapes
     table = Table(str(generator.schema.source))
     try:
         drafts = [generator.draw(rng, shapes[index % len(shapes)]) for index in range(SAMPLED_TASKS)]
@@ -330,7 +334,8 @@ def _draw_reserved(generators: Sequence[Generator], count: int, seed: int) -> li
 
     Raises DataError if there is none.
     """
-    rng, drafts = np.random.default_rng(seed), {}
+    rng = np.random.default_rng(seed)
+    drafts = {}
     turns = [(generator, shape) for shape in SHAPES for generator in generators if shape in generator.shapes]
     for index in range(count):
         generator, shape = turns[index % len(turns)]

@@ -39,7 +39,8 @@ def locate_database(source: Path | str, reading: Reading, *, refresh: bool = Fal
     )
     file = symphony_folder() / "snapshots" / f"{hashlib.sha256(identity.encode()).hexdigest()[:16]}.sqlite"
     file.parent.mkdir(0o700, parents=True, exist_ok=True)
-    stamp, staging = repr([(one.name, stamp_database(one)) for one in files]), file.with_suffix(".new")
+    stamp = repr([(one.name, stamp_database(one)) for one in files])
+    staging = file.with_suffix(".new")
     with FileLock(file.with_suffix(".lock")):
         if refresh or read_manifest(file).get("stamp") != stamp:
             try:

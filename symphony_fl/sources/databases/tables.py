@@ -63,7 +63,8 @@ class Link:
 
     def to_sql(self) -> str:
         """Return the join condition."""
-        child, parent = quote_name(self.child), quote_name(self.parent)
+        child = quote_name(self.child)
+        parent = quote_name(self.parent)
         pairs = zip(self.columns, self.targets, strict=True)
         return " AND ".join(
             f"{child}.{quote_name(source)} = {parent}.{quote_name(other)}" for source, other in pairs

@@ -32,7 +32,8 @@ class Vocabulary:
     def allows(self, completion: str, has_ended: bool) -> bool:
         """Return whether a completion is such a query, or can still become one. Reasoning is unconstrained."""
         text = without_thoughts(completion).lower().rstrip("\ufffd")  # a token may hold part of a character
-        tokens = _TOKEN.findall(text + " $" * (has_ended or text[-1:].isspace()))
+        end_marker = " $" if has_ended or text[-1:].isspace() else ""
+        tokens = _TOKEN.findall(text + end_marker)
         if tokens and not any(start.startswith(tokens[0]) for start in ("select", "with")):
             return False
         if has_ended and (
@@ -43,7 +44,8 @@ class Vocabulary:
         for before, token, after in zip(["", *tokens], tokens, [*tokens[1:], ""], strict=False):
             if token == "`" or (before == ";" and token != "$") or (token, after) == (".", "$"):
                 return False
-            name, is_whole = token, bool(after)
+            name = token
+            is_whole = bool(after)
             if quoted := _QUOTED.fullmatch(token):
                 name = quoted[1].removesuffix(" $").replace('""', '"')
             follows_table = before.strip('"') in self.tables or before == ")"

@@ -94,7 +94,8 @@ class QueryVote:
     def list_candidates(self, completions: Sequence[str]) -> list[Candidate]:
         """Return the distinct queries that run, and up to two repairs in a row that each fit the question better."""
         pending = deque((index, extract_query(text), 0, math.inf) for index, text in enumerate(completions))
-        candidates, seen = list[Candidate](), set[str]()
+        candidates: list[Candidate] = []
+        seen: set[str] = set()
         while pending and len(seen) < MAX_CANDIDATES:
             index, text, repairs, bound = pending.popleft()
             query = resolve_query(self.schema, text)

@@ -77,9 +77,11 @@ def find_spans(sentence: str) -> list[Span]:
 def write_question(sentence: str, span: Span) -> str:
     """Return the sentence as a question, with a question word in place of the span and its article."""
     before = re.sub(r"(?i)\b(?:the|an?) $", "", sentence[: span.start])
-    after, word = sentence[span.start + len(span.text) :], "what"
+    after = sentence[span.start + len(span.text) :]
+    word = "what"
     if span.kind == "date":
-        before, word = re.sub(r"(?i)\b(?:in|on|at) $", "", before), "when"
+        before = re.sub(r"(?i)\b(?:in|on|at) $", "", before)
+        word = "when"
     elif span.kind == "number":
         word = "how much" if re.search(r"[$€£%]|percent", span.text) else "how many"
     elif span.kind == "name":
@@ -87,7 +89,8 @@ def write_question(sentence: str, span: Span) -> str:
             re.subn(r"(?i)\b(?:in|at) $", "", before) if after[:1] not in "'\u2019" else (before, 0)
         )
         if re.match(r"['\u2019]s\b", after):
-            after, word = after[2:], "whose"
+            after = after[2:]
+            word = "whose"
         elif is_place:
             word = "where"
         elif len(before) == span.start and (" " in span.text or before.endswith("by ")):

@@ -117,7 +117,8 @@ def read_documents(
     DataError
         The source is missing or too large, or a table has no text column.
     """
-    corpus, path = Corpus(source), Path(os.path.expanduser(source))
+    corpus = Corpus(source)
+    path = Path(os.path.expanduser(source))
     if get_document_format(path) and not os.path.exists(path):
         raise DataError(f"{source}: no such file")
     is_table = (
@@ -130,7 +131,8 @@ def read_documents(
         raise DataError(f"{source}: documents have no `split` or `config`; name a subfolder instead")
     if column:
         corpus.notes.append(f"Not a table, so the text column {column!r} does not apply")
-    files, reported = list_files(source), time.monotonic()
+    files = list_files(source)
+    reported = time.monotonic()
     for count, file in enumerate(files, start=1):
         name = printable(file.name if file == path else file.relative_to(path).as_posix())
         try:

@@ -56,7 +56,9 @@ class ClozeSet(RowSet):
                 progress=progress,
             )
         )
-        self.examples.unused_columns, self.examples.skipped = [], []  # these rows are not the user's
+        # These rows are not the user's.
+        self.examples.unused_columns = []
+        self.examples.skipped = []
         self.passage_ids = np.array(self.examples.column("passage_id"))
 
     def _make_rows(self, corpus: Corpus, words: int) -> Iterator[dict[str, Any]]:
@@ -66,7 +68,8 @@ class ClozeSet(RowSet):
         """
         seen: set[str] = set()
         for name, document in corpus.documents.items():
-            start, reason = len(self.passages), "no sentence to ask about"
+            start = len(self.passages)
+            reason = "no sentence to ask about"
             for sentences in split_passages(document.paragraphs, words):
                 text = " ".join(sentences)
                 if text in seen:
@@ -84,7 +87,8 @@ class ClozeSet(RowSet):
     def reserved_documents(self) -> set[str]:
         """Names of held-out documents, chosen by hash to hold about a tenth of the passages; empty if none fit."""
         chosen: set[str] = set()
-        size, target = 0, len(self.passages) / RESERVED_ONE_IN
+        size = 0
+        target = len(self.passages) / RESERVED_ONE_IN
         for name in sorted(self._sizes, key=lambda name: hashlib.sha256(name.encode()).digest()):
             if size < target and size + self._sizes[name] <= _MAX_RESERVED * len(self.passages):
                 chosen.add(name)

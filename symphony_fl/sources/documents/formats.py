@@ -95,7 +95,8 @@ def _read_text(file: Path, kind: str, notes: list[str]) -> str:
 
         declared = EncodingDetector.find_declared_encoding(content, is_html=True)
         if declared and not declared.startswith(("utf", "us-ascii")):
-            encoding, guesses = "cp1252" if declared == "iso-8859-1" else declared, []  # as browsers do
+            encoding = "cp1252" if declared == "iso-8859-1" else declared  # as browsers do
+            guesses = []
     with open_text(file, encoding) as stream:
         text, invalid = re.subn("[\ud800-\udfff]", "\ufffd", stream.read())
     if len(re.findall(r"[\x00-\x08]", text.rstrip("\0"))) > 1 + len(text) // 100:

@@ -41,7 +41,8 @@ class PassageIndex:
                 "SELECT count(*), total(rowid = ?) FROM passage WHERE passage MATCH ?", [best[0], term]
             ).fetchone()
             weight = math.log(1 + len(self._passages) / max(count, 1))
-            covered, total = covered + weight * occurs, total + weight
+            covered = covered + weight * occurs
+            total = total + weight
         return self._passages[best[0]] if covered >= MIN_COVERAGE * total else None
 
 

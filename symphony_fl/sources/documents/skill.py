@@ -36,7 +36,8 @@ class DocumentSkill(PromptAnswer):
 
     template: str = TEMPLATE
     passage_words: int = 60
-    fixed_options, level_column = ("prompt",), "kind"
+    fixed_options = ("prompt",)
+    level_column = "kind"
     held_out_note = "evaluating rule-based cloze questions; name DATA for real questions"
 
     @property
@@ -99,7 +100,8 @@ class DocumentSkill(PromptAnswer):
 
     def describe_split(self) -> list[str]:
         """Describe the evaluation data, and any departure from a split by document."""
-        lines, count = [], len(self.cloze.reserved_documents)
+        lines = []
+        count = len(self.cloze.reserved_documents)
         if not self.test:
             part = (
                 f"{count:,} held-out documents"

@@ -29,7 +29,8 @@ from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 
 logger = logging.getLogger(__name__)
 
-BATCH, RATE = 6, 2e-3  # the rate is that of a small model
+BATCH = 6
+RATE = 2e-3  # that of a small model
 _WORDS = (
     "Amber Arlo Autumn Bay Birch Bright Canyon Cedar Clara Copper Crown Delta Dmitri Eastwood Elm Falcon Farida Garden "
     "Golden Harbor Hollow Imani Iron Jasper Juniper Kenji Lantern Last Linden Little Maple Marek Meadow Midnight North "
@@ -47,6 +48,12 @@ _FAILURES = (
 FAILURE_RATE = 0.25
 _NOUNS = ("invoice", "room", "parcel", "ticket", "device", "contact", "course", "recipe", "vehicle", "report")
 _VERBS = ("open", "close", "update", "share", "archive", "book", "check", "send")
+
+# Probabilities
+_P_OMIT_OPTIONAL = 0.5  # of an optional argument
+_P_CAPITALIZED = 0.7
+_P_TRUE = 0.5
+_P_NAME = 0.85  # rather than a code such as AM42
 
 
 @dataclass(frozen=True)
@@ -73,10 +80,8 @@ class WarmStart:
         self, base: Base, form: TaskForm
     ) -> Iterator[list[tuple[list[int], list[int], list[int]]]]:
         """Yield each step's episodes as the prompt's ids, the further ids, and a 1 for each that the model writes."""
-        rng, tool_format = (
-            random.Random(self.seed),
-            choose_tool_format(base.transformers_tokenizer(), form.thinking),
-        )
+        rng = random.Random(self.seed)
+        tool_format = choose_tool_format(base.transformers_tokenizer(), form.thinking)
         for step in range(self.steps):
             tools = self.toolsets[step % len(self.toolsets)] if self.toolsets else invent_tools(rng)
             batch = []
@@ -86,7 +91,8 @@ class WarmStart:
                 text = close_reasoning(
                     form.render_messages(base, *tool_format.offer_tools(messages, tools)).text
                 )
-                ids, written = [], []
+                ids = []
+                written = []
                 for turn, result in turns:
                     own = tool_format.write_turn(turn)
                     shown = (
@@ -106,11 +112,14 @@ def invent_episode(rng: random.Random, tools: Sequence[Signature]) -> tuple[str,
     Sometimes the first call fails, and the reply follows. Otherwise a model would continue with invented values.
     """
     chain = rng.sample(list(tools), min(len(tools), rng.choice((1, 2, 2, 2, 3))))
-    mentions, calls, results = list[str](), list[Call](), list[str]()
+    mentions: list[str] = []
+    calls: list[Call] = []
+    results: list[str] = []
     for tool in chain:
-        schemas, arguments = tool["parameters"]["properties"], {}
+        schemas = tool["parameters"]["properties"]
+        arguments = {}
         for name, schema in schemas.items():
-            if name not in tool["parameters"].get("required", ()) and rng.random() < 0.5:
+            if name not in tool["parameters"].get("required", ()) and rng.random() < _P_OMIT_OPTIONAL:
                 continue
             arguments[name] = value = _invent_value(rng, schema)
             if len(results) < len(calls):  # the first argument comes from the previous call
@@ -132,7 +141,8 @@ def invent_episode(rng: random.Random, tools: Sequence[Signature]) -> tuple[str,
 
 def invent_tools(rng: random.Random) -> list[Signature]:
     """Return a search and one or two actions on a made-up kind of record."""
-    noun, key = rng.choice(_NOUNS), rng.choice(("name", "title", "query", "email"))
+    noun = rng.choice(_NOUNS)
+    key = rng.choice(("name", "title", "query", "email"))
 
     def declare(name: str, description: str, kinds: Mapping[str, str]) -> Signature:
         properties = {
@@ -154,7 +164,7 @@ def invent_tools(rng: random.Random) -> list[Signature]:
 def _invent_name(rng: random.Random) -> str:
     """Return one to four words, capitalized or not."""
     name = " ".join(rng.sample(_WORDS, rng.choice((1, 1, 2, 2, 3, 4))))
-    return name if rng.random() < 0.7 else name.lower()
+    return name if rng.random() < _P_CAPITALIZED else name.lower()
 
 
 def _invent_value(rng: random.Random, schema: Mapping[str, Any]) -> Any:
@@ -166,21 +176,22 @@ def _invent_value(rng: random.Random, schema: Mapping[str, Any]) -> Any:
         case "integer" | "number":
             return rng.randrange(1, 10 ** rng.choice((1, 2, 3, 3)))
         case "boolean":
-            return rng.random() < 0.5
+            return rng.random() < _P_TRUE
         case "array":
             return [_invent_value(rng, schema.get("items", {})) for _ in range(rng.choice((1, 2)))]
         case "object":
             return {rng.choice(_NOUNS): _invent_name(rng)}
-    return (
-        _invent_name(rng) if rng.random() < 0.85 else f"{rng.choice(_WORDS)[:2].upper()}{rng.randrange(1000)}"
-    )
+    if rng.random() < _P_NAME:
+        return _invent_name(rng)
+    return f"{rng.choice(_WORDS)[:2].upper()}{rng.randrange(1000)}"
 
 
 def _compute_losses(
     gradient: PolicyGradient, batch: Sequence[tuple[list[int], list[int], list[int]]]
 ) -> Iterator[torch.Tensor]:
     """Yield losses that sum to the mean cross-entropy of the model's own tokens."""
-    base, forward = gradient.policy.base, gradient.policy.forward
+    base = gradient.policy.base
+    forward = gradient.policy.forward
     prompts, ids, written = zip(*batch, strict=True)
     padded = [
         pad_sequence(list(map(torch.tensor, rows)), True)

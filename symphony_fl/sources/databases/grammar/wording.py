@@ -19,7 +19,17 @@ from symphony_fl.sources.databases.shapes import choose
 NUMBERS = "zero one two three four five six seven eight nine ten".split()
 _FILLERS = {"ref", "tbl", "dim", "fact", "data", "list", "info", "table"}  # in the names of tables
 _SUFFIXES = {"name", "code", "number", "address", "amount"}  # that people leave out
-_CHOICE, _RULE = re.compile(r"\[([^][]*)\]"), re.compile(r"<([\w ]+)>")
+_CHOICE = re.compile(r"\[([^][]*)\]")
+_RULE = re.compile(r"<([\w ]+)>")
+
+# Probabilities
+_P_OMIT_TABLE_NAME = 0.7
+_P_INVERT_OF = 0.3  # "birth date" for "date of birth"
+_P_DIGIT_AS_WORD = 0.3
+_P_UNPUNCTUATED = 0.08
+_P_DROP_WORD = 0.25
+_P_SYNONYM = 0.2
+_P_ABBREVIATION_SYNONYM = 0.5
 
 
 @cache
@@ -37,7 +47,9 @@ def find_entry(section: str, column: Column) -> Any:
 def pluralize(name: str) -> str:
     """Return the plural of a name such as `date of birth`."""
     head, of, tail = name.partition(" of ")
-    return (head if head.endswith(("people", "staff", "ed", " by")) else make_plural(head)) + of + tail
+    if head.endswith(("people", "staff", "ed", " by")):
+        return name
+    return make_plural(head) + of + tail
 
 
 def join_words(words: Sequence[str]) -> str:
@@ -49,7 +61,8 @@ class Wording:
     """The random choices of one question."""
 
     def __init__(self, schema: Schema, rng: np.random.Generator) -> None:
-        self.schema, self.rng = schema, rng
+        self.schema = schema
+        self.rng = rng
 
     def flip(self, probability: float) -> bool:
         return bool(self.rng.random() < probability)
@@ -78,15 +91,21 @@ class Wording:
 
     def name_column(self, column: Column) -> str:
         """Return words for a column, usually without its table's name."""
-        words, table = spell_name(column.name).split(), _split_table(column.table)
+        words = spell_name(column.name).split()
+        table = _split_table(column.table)
         others = [
             spell_name(one.name).split() for one in self.schema.tables[column.table].columns if one != column
         ]
         rest = [word for word in words if make_singular(word) not in table]
         is_clear = len(words) - len(rest) == len(table) or not any(set(rest) <= set(one) for one in others)
-        if rest and rest not in others and is_clear and self.flip(0.7):
+        if rest and rest not in others and is_clear and self.flip(_P_OMIT_TABLE_NAME):
             words = rest
-        if len(words) == 3 and words[1] == "of" and words[0] not in ("number", "num") and self.flip(0.3):
+        if (
+            len(words) == 3
+            and words[1] == "of"
+            and words[0] not in ("number", "num")
+            and self.flip(_P_INVERT_OF)
+        ):
             words = [words[2], words[0]]
         return self._vary(words, others)
 
@@ -94,7 +113,7 @@ class Wording:
         """Return a value as people type it: at times quoted, in another case, or as a word."""
         text = spell_cell(cell).strip()
         if text.isascii() and text.isdigit():
-            return NUMBERS[int(text)] if len(text) == 1 and self.flip(0.3) else text
+            return NUMBERS[int(text)] if len(text) == 1 and self.flip(_P_DIGIT_AS_WORD) else text
         if not isinstance(cell, str):
             return text
         return choose(
@@ -104,18 +123,22 @@ class Wording:
     def finish(self, text: str) -> str:
         """Tidy the spaces, and usually add capitals and a final mark."""
         text = re.sub(r" ([,.?])(?= |$)", r"\1", " ".join(text.split()))
-        if self.flip(0.08):
+        if self.flip(_P_UNPUNCTUATED):
             return text
         asks = re.search(r"(^|, )(what|which|how|who|can)\b", text.rpartition("? ")[2])
         return re.sub(r"(^|\? )\w", lambda match: match[0].upper(), text) + ("?" if asks else ".")
 
     def _vary(self, words: list[str], others: Sequence[list[str]]) -> str:
         """At times drop a word or use a synonym, unless the result could mean one of the `others`."""
-        varied, synonyms = list(words), load_phrases()["synonyms"]
-        if len(words) > 1 and "of" not in words and self.flip(0.25):
+        varied = list(words)
+        synonyms = load_phrases()["synonyms"]
+        if len(words) > 1 and "of" not in words and self.flip(_P_DROP_WORD):
             del varied[-1 if words[-1] in _SUFFIXES else 0]
         for index, word in enumerate(varied):
-            if word in synonyms and self.flip(0.2 if re.search("[aeiou].*[aeiouy]|^id", word) else 0.5):
+            if word not in synonyms:
+                continue
+            is_full_word = re.search("[aeiou].*[aeiouy]|^id", word)
+            if self.flip(_P_SYNONYM if is_full_word else _P_ABBREVIATION_SYNONYM):
                 varied[index] = self.expand(synonyms[word])
         is_clear = len("".join(varied)) > 3 and not any(set(varied) <= set(other) for other in others)
         return " ".join(varied if is_clear else words)

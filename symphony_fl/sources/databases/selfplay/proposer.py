@@ -99,7 +99,8 @@ class QueryProposer:
         self, rng: np.random.Generator, count: int, weigh: Callable[[Counts], float]
     ) -> list[tuple[DatabaseSkill, Draft]]:
         """Generate `count` queries with their skills, with shapes drawn by `weigh_shapes(weigh)`."""
-        probabilities, skills = self.weigh_shapes(weigh), {skill.name: skill for skill in self.skills}
+        probabilities = self.weigh_shapes(weigh)
+        skills = {skill.name: skill for skill in self.skills}
         cells = list(probabilities)
         drawn = [cells[index] for index in rng.choice(len(cells), count, p=list(probabilities.values()))]
         return [(skills[name], skills[name].draw_draft(rng, level)) for name, level in drawn]
@@ -146,7 +147,8 @@ def estimate_failure_rate(counts: Counts) -> float:
 
 def find_question_fault(draft: Draft) -> str:
     """Return the reason to reject a written question by its text alone, or an empty string."""
-    text, words = draft.question, split_words(draft.question)
+    text = draft.question
+    words = split_words(draft.question)
     if not words or len(text) > MAX_QUESTION_CHARS or not text.isprintable() or "SELECT " in text:
         return "invalid"
     values = map(spell_cell, draft.query.values)

@@ -102,7 +102,8 @@ class EndpointWriter:
         self, gradient: PolicyGradient, skill: DatabaseSkill, drafts: Sequence[Draft], seed: int
     ) -> list[str]:
         """Paraphrase the drafts' questions at the endpoint. A failure is logged and leaves the remaining ones empty."""
-        endpoint, texts = ChatEndpoint(self.address, API_KEY_VARIABLE), [""] * len(drafts)
+        endpoint = ChatEndpoint(self.address, API_KEY_VARIABLE)
+        texts = [""] * len(drafts)
         settings = {"temperature": TEMPERATURE, "max_tokens": MAX_TOKENS, "seed": seed}
         try:
             for index, draft in enumerate(drafts):

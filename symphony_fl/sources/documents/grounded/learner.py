@@ -76,7 +76,8 @@ class GroundedProposer(ProposalScoring):
         write_seed, solve_seed = (
             np.random.SeedSequence([self.seed, _STREAM, round]).generate_state(2).tolist()
         )
-        base, drawn = gradient.policy.base, self.sampler.sample(self.passages, round, 0)
+        base = gradient.policy.base
+        drawn = self.sampler.sample(self.passages, round, 0)
         sources = [(task, str(task.example.columns["context"])) for task in drawn if task.example is not None]
         prompts = [build_proposer_prompt(base, gradient.settings.form, context) for _, context in sources]
         fitting = readable(prompts, base.tokenizer, base.context, MAX_PROPOSAL_TOKENS)
@@ -98,7 +99,8 @@ class GroundedProposer(ProposalScoring):
             task = build_task(source.skill, question, source.difficulty)
             questions[task] = question
             written.append(task)
-        rates, faults = dict.fromkeys(questions, 1.0), dict.fromkeys(questions, "")
+        rates = dict.fromkeys(questions, 1.0)
+        faults = dict.fromkeys(questions, "")
         if self.checks:
             rates, faults = judge_questions(gradient, questions, self.agreement, solve_seed, meter)
         for task in filter(None, written):
@@ -113,7 +115,8 @@ class GroundedProposer(ProposalScoring):
 
         p is the solver's success rate in `rates`, moved towards the skill's shared reward by `shared_weight`.
         """
-        times, mixed = Counter(written), {task: self.mix_rate(task, rate) for task, rate in rates.items()}
+        times = Counter(written)
+        mixed = {task: self.mix_rate(task, rate) for task, rate in rates.items()}
         rewards = {
             task: (0.5 + 2 * p * (1 - p)) / times[task] ** 0.5 for task, p in mixed.items() if times[task]
         }

@@ -65,7 +65,8 @@ class WarmStart:
 
     def _render(self, base: Base, form: TaskForm) -> list[list[tuple[Prompt, str]]]:
         """Return two lists of (prompt, target) pairs: for asking the bundled questions, and for answering them."""
-        proposer, solver = [], []
+        proposer = []
+        solver = []
         for seed in load_seed_questions():
             proposer.append((build_proposer_prompt(base, form, seed.context), format_proposal(seed)))
             prompt = form.prompt(base, build_task(self.skill, seed))
