@@ -40,7 +40,8 @@ MAX_REASON = 10_000  # maximum characters of an error reply
 
 def main() -> None:
     """Start a worker for each socket received, or be the spawned worker of the socket on standard input."""
-    connection, folder = socket.socket(fileno=int(sys.argv[1])), Path(sys.argv[2])
+    connection = socket.socket(fileno=int(sys.argv[1]))
+    folder = Path(sys.argv[2])
     connection.set_inheritable(False)
     if sys.argv[3:] == [WORKER]:
         serve(connection, folder)

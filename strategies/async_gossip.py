@@ -42,7 +42,8 @@ from strategies.roster import Roster
 from symphony_fl.exchange.topology import Topology
 
 Times = Mapping[int, Mapping[int, float]]  # agent -> recorded local round -> end time
-PAUSE_SECONDS, MOST_PAUSE = 0.02, 0.5  # backoff between idle turns
+PAUSE_SECONDS = 0.02  # backoff between idle turns
+MOST_PAUSE = 0.5
 
 
 class SilenceError(RuntimeError):

@@ -100,8 +100,13 @@ class Autonomous:
         tracker: Tracker,
     ) -> None:
         assert isinstance(recipe.strategy, AutonomousOptions)
-        self._options, self._limits, self._last_round = recipe.strategy, recipe.limits, last_round(recipe)
-        self._folder, self._config, self._roster, self._history = folder, config, roster, recorder.history
+        self._options = recipe.strategy
+        self._limits = recipe.limits
+        self._last_round = last_round(recipe)
+        self._folder = folder
+        self._config = config
+        self._roster = roster
+        self._history = recorder.history
         self._collector = Collector(recorder, tracker, self._last_round)
         self._operator = did_from_public_key(public_key_of(load_operator_key(folder)))
         self._state = read_autonomous_state(folder) or AutonomousState(agents={})
@@ -190,7 +195,8 @@ class Autonomous:
         config = ConfigRecord(dict(self._config))
         config[RECORDS] = pack_records(self._members.log.list_records())
         if kind == LAUNCH:
-            config[OPERATOR], config[MANIFEST] = self._operator, self._members.seal_manifest()
+            config[OPERATOR] = self._operator
+            config[MANIFEST] = self._members.seal_manifest()
             if self._state.deadline is not None:
                 config[SECONDS] = max(0.0, self._state.deadline - time.time())
             return config
@@ -202,19 +208,18 @@ class Autonomous:
 
     def _update_state(self, replied: Mapping[int, Link]) -> bool:
         """Persist the agents' progress and log their problems. Return whether any phase, round or backlog changed."""
-        changed, addresses = False, {member.agent: member.addresses for member in self._roster.members()}
+        changed = False
+        addresses = {member.agent: member.addresses for member in self._roster.members()}
         for agent, link in replied.items():
             previous = self._state.agents[agent]
-            previous.contact, previous.addresses = time.time(), addresses[agent] or previous.addresses
+            previous.contact = time.time()
+            previous.addresses = addresses[agent] or previous.addresses
             if link.problem != previous.problem:
                 previous.problem = link.problem
-                log(
-                    WARNING,
-                    "symphony: %sagent %d: %s",
-                    "warning: " * bool(link.problem),
-                    agent,
-                    link.problem or "works again",
-                )
+                if link.problem:
+                    log(WARNING, "symphony: warning: agent %d: %s", agent, link.problem)
+                else:
+                    log(WARNING, "symphony: agent %d: works again", agent)
             if link.progress is None:
                 previous.phase = "failing" if link.problem else previous.phase
                 continue

@@ -65,7 +65,8 @@ def _build_gossip(recipe: Recipe, roster: Roster, recorder: Recorder, finished: 
 
 def _build_async_gossip(recipe: Recipe, roster: Roster, recorder: Recorder, finished: int) -> Loop:
     """Build asynchronous gossip on the recipe's virtual or wall clock. It resumes from the history, not `finished`."""
-    options, max_timeout = recipe.async_gossip, recipe.limits.round_timeout
+    options = recipe.async_gossip
+    max_timeout = recipe.limits.round_timeout
     clock: Clock
     if isinstance(recipe.clock, VirtualClockOptions):
         clock = VirtualClock(partial(round_seconds, recipe), recipe_fleet(recipe))

@@ -51,8 +51,11 @@ class EarlyStopping:
         divergence_fix: str = "",
     ) -> None:
         self._divergence_fix = divergence_fix
-        self._history, self._rounds, self._patience = history, rounds, patience
-        self._seconds, self._clock = 60 * minutes, clock
+        self._history = history
+        self._rounds = rounds
+        self._patience = patience
+        self._seconds = 60 * minutes
+        self._clock = clock
         self._started = self._round_started = clock()
         self._evaluation_seconds = 0.0
         plateaus = [event for event in history.events("stop") if "plateau" in event.metrics]

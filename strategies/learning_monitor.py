@@ -36,7 +36,9 @@ class LearningMonitor:
     """
 
     def __init__(self, history: History, tracker: Tracker, *, has_answers: bool = True) -> None:
-        self._history, self._tracker, self._has_answers = history, tracker, has_answers
+        self._history = history
+        self._tracker = tracker
+        self._has_answers = has_answers
         self._home = home_folder(history.path.parent, 0)
         self._warned: set[str] = set()
         self._has_episodes = False

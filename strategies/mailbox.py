@@ -30,7 +30,8 @@ class _Box:
     def put(self, label: str, data: bytes) -> None:
         """Add or replace an envelope. On overflow, drop the oldest of the sender with the largest backlog."""
         self._arrivals += 1
-        arrival, sender = self._arrivals, handed_over_by(label)
+        arrival = self._arrivals
+        sender = handed_over_by(label)
         old = self._queues[sender].get(label)
         if old is not None:  # a replacement keeps its position, so envelopes stay in round order
             arrival = old[0]

@@ -23,10 +23,12 @@ def count_simulated_nodes(grid: Grid, wanted: int, timeout: float) -> int:
     Flower does not pass the setting to the ServerApp, and registers the nodes on another thread after starting it.
     A count below `wanted` is therefore final only once it stops growing.
     """
-    count, stable = len(_wait_for_nodes(grid, timeout)), 0
+    count = len(_wait_for_nodes(grid, timeout))
+    stable = 0
     while count < wanted and stable < STABLE_POLLS:
         time.sleep(POLL_SECONDS)
-        previous, count = count, len(list(grid.get_node_ids()))
+        previous = count
+        count = len(list(grid.get_node_ids()))
         stable = stable + 1 if count == previous else 0
     return min(count, wanted)
 

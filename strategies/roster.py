@@ -107,7 +107,9 @@ class Roster:
             different base models.
         """
         wanted = least or self.agents
-        idle, logged_at, joined = 0.0, 0.0, -1
+        idle = 0.0
+        logged_at = 0.0
+        joined = -1
         last = joined_at = time.monotonic()
         while len(self._list_introduced()) < wanted:
             self.refresh(grid)
@@ -115,7 +117,10 @@ class Roster:
             idle += 0.0 if self._has_pending_handshake() else now - last
             last = now
             if len(self._list_introduced()) > joined:
-                idle, logged_at, joined_at, joined = 0.0, 0.0, now, len(self._list_introduced())
+                idle = 0.0
+                logged_at = 0.0
+                joined_at = now
+                joined = len(self._list_introduced())
                 tell(Step("agents", joined, wanted))
             if joined >= wanted:
                 break
@@ -139,7 +144,8 @@ class Roster:
     def restore(self, members: Iterable[Member]) -> None:
         """Add the members of an earlier server. They must return with the same key, base model and initial adapter."""
         for member in members:
-            self._members[member.agent], self._starts[member.agent] = member, member.start
+            self._members[member.agent] = member
+            self._starts[member.agent] = member.start
             self._bases[member.cohort] = member.base
             if member.agent >= self.agents:
                 self.guests.add(member.agent)

@@ -42,7 +42,8 @@ def resolve_recipe(config: Mapping[str, object], grid: Grid, *, on_devices: bool
     RecipeError
         A setting is invalid, or the simulation has too few SuperNodes.
     """
-    name, data = str(config["recipe"]) or "default", str(config.get("data", ""))
+    name = str(config["recipe"]) or "default"
+    data = str(config.get("data", ""))
     overrides = _collect_overrides(config)
     if data:
         _check_data_settings(data, name, overrides)
@@ -106,7 +107,8 @@ def _count_agents(grid: Grid, recipe: Recipe, wanted: int, on_devices: bool) -> 
 
     With `on_devices`, use the `num-partitions` of deployed nodes; otherwise `agents_per_node` per simulated node.
     """
-    timeout, per_node = recipe.limits.wait_for_nodes, recipe.agents_per_node
+    timeout = recipe.limits.wait_for_nodes
+    per_node = recipe.agents_per_node
     if on_devices:
         return count_deployed_nodes(grid, wanted, timeout)
     return min(wanted, per_node * count_simulated_nodes(grid, -(-wanted // per_node), timeout))

@@ -78,7 +78,8 @@ class TreeGossip(Gossip):
         self, server_round: int, arrays: ArrayRecord, config: ConfigRecord, grid: Grid
     ) -> Iterable[Message]:
         """Complete the rounds that a resume interrupted, then continue as `Gossip` does."""
-        self._grid, self._config = grid, config
+        self._grid = grid
+        self._config = config
         if server_round == 1 and self.finished:
             for round in [round for round in self._stored if round < self.finished]:
                 root, data = self._stored.pop(round)
@@ -88,7 +89,8 @@ class TreeGossip(Gossip):
 
     def _finish_exchange(self, round: int) -> None:
         """Have the relays sum the round's updates, or reuse a sum from before a resume, and post it to all agents."""
-        updates, self.router.updates = self.router.updates.get(round, {}), {}
+        updates = self.router.updates.get(round, {})
+        self.router.updates = {}
         result = self._stored.pop(round, None) or reduce_tree(
             self._build_tree(round), updates, partial(self._request_sums, round)
         )

@@ -47,7 +47,8 @@ class Backlog:
         """Append a "train" or "evaluate" report, unless it or a later one was added. Drop the oldest when full."""
         if not self.is_new(kind, round):
             return
-        sequence, body = number_report(kind, round), json.dumps({"kind": kind, "round": round, **details})
+        sequence = number_report(kind, round)
+        body = json.dumps({"kind": kind, "round": round, **details})
         with self._transact() as database:
             database.execute("INSERT INTO reports VALUES (?, ?)", (sequence, body))
             dropped = database.execute(

@@ -56,7 +56,8 @@ def accept_launch(agent: Agent, content: RecordDict) -> Assignment:
     Those stored by an earlier launch take precedence. Raises MessageError for an invalid field, or if a late joiner has
     no join record.
     """
-    operator, deadline = config_value(content, OPERATOR, str), None
+    operator = config_value(content, OPERATOR, str)
+    deadline = None
     try:
         public_key_from_did(operator)
     except IdentityError as error:
@@ -133,7 +134,8 @@ class AutonomousRun:
 
         A paused agent only merges and forwards.
         """
-        loop, before = self.loop, self.loop.agent.state.round
+        loop = self.loop
+        before = self.loop.agent.state.round
         self._update_peers()
         messages, names, metrics = self._direct.collect(loop.exchange.last_round + 1)
         loop.count(metrics)
@@ -178,9 +180,11 @@ class AutonomousRun:
 
     def describe(self) -> Progress:
         """Return the loop's phase, round, report backlog and peers, for the server and `symphony status`."""
-        loop, (backlog, dropped) = self.loop, self.loop.backlog.count()
+        loop = self.loop
+        backlog, dropped = self.loop.backlog.count()
         with loop.lock:
-            contact, now = self._server_contact, loop.clock()
+            contact = self._server_contact
+            now = loop.clock()
             return Progress(
                 phase=loop.phase,
                 round=loop.agent.state.round,

@@ -25,8 +25,10 @@ def choose_final_adapter(agent: Agent, round: int) -> tuple[np.ndarray, list[str
     That is the shared adapter, unless it scores lower on a skill than the one with which the agent first finished. An
     extension of the run or a revocation discards that one.
     """
-    path, shared = agent.home.folder / FINISHED, agent.state.adapter
-    ending, first = [round, *sorted(agent.exchange.list_removed())], None
+    path = agent.home.folder / FINISHED
+    shared = agent.state.adapter
+    ending = [round, *sorted(agent.exchange.list_removed())]
+    first = None
     try:
         with np.load(io.BytesIO(path.read_bytes())) as stored:
             first = stored["adapter"] if stored["ending"].tolist() == ending else None
@@ -39,12 +41,15 @@ def choose_final_adapter(agent: Agent, round: int) -> tuple[np.ndarray, list[str
         write_atomically(path, file.getvalue())
     if first is None or np.array_equal(first, shared):
         return shared, []
-    before, after = _score_skills(agent, first), _score_skills(agent, shared)
+    before = _score_skills(agent, first)
+    after = _score_skills(agent, shared)
     skill = min(before, key=lambda name: after[name] - before[name])
     change = f"{skill} from {before[skill]:.3f} to {after[skill]:.3f}"
     if after[skill] < before[skill] - TOLERANCE:
         return first, [f"updates that arrived after the end would lower {change}, so the export omits them"]
-    return shared, [f"updates that arrived after the end lowered {change}"] * (after[skill] < before[skill])
+    if after[skill] < before[skill]:
+        return shared, [f"updates that arrived after the end lowered {change}"]
+    return shared, []
 
 
 def _score_skills(agent: Agent, adapter: np.ndarray) -> dict[str, float]:

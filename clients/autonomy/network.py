@@ -38,7 +38,8 @@ class PeerNetwork(DirectNetwork):
             for data in mail.values():
                 self._open_box(data)
             self._poll()
-            roster, sender = self._replicator.roster, self._loop.number.to_bytes(_SENDER_BYTES, "big")
+            roster = self._replicator.roster
+            sender = self._loop.number.to_bytes(_SENDER_BYTES, "big")
             waiting = [
                 (peer, sender + self._boxes.seal(roster[peer], 0, [data]))
                 for peer, queue in self._mailbox.items()

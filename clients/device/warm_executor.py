@@ -136,13 +136,15 @@ def answer_task(address: str, token: str, app: ClientApp, parent: int) -> None:
     heartbeat = HeartbeatSender(make_task_heartbeat_fn_http(client))
     heartbeat.start()
     message, context, run, _ = flower.pull_task_input(client)
-    status, details = SubStatus.COMPLETED, ""
+    status = SubStatus.COMPLETED
+    details = ""
     try:
         admit_run(run)
         reply = app(message, context)
     except Exception as error:  # as Flower does: whatever a ClientApp raises is the reply
         log(ERROR, "executor: the ClientApp failed", exc_info=error)
-        status, details = SubStatus.FAILED, f"{type(error).__name__}: {error}"
+        status = SubStatus.FAILED
+        details = f"{type(error).__name__}: {error}"
         reply = Message(Error(ErrorCode.CLIENT_APP_RAISED_EXCEPTION, details), reply_to=message)
     flower.push_message(client, reply, context)
     flower.push_task_output(client=client, context=context, sub_status=status, details=details)

@@ -28,7 +28,9 @@ def distances(
 
     The updates must hold values, not changes.
     """
-    gaps, cosines, adapters = [], [], [adapter]
+    gaps = []
+    cosines = []
+    adapters = [adapter]
     for update in received:
         local_change = adapter[update.indices] - initial[update.indices]
         peer_change = update.values - initial[update.indices]

@@ -124,7 +124,8 @@ class Exchange:
         self.stamp = 0  # of the next update, in an autonomous run; see `mesh/pace.py`
         self.forwarding = None
         if isinstance(rule, EpidemicOptions) and self.topology is not None and not recipe.autonomous:
-            along_tree, window = rule.forwarding == "tree", min(rule.window, rule.hops)
+            along_tree = rule.forwarding == "tree"
+            window = min(rule.window, rule.hops)
             self.forwarding = Forwarding(
                 number, key, self.topology, self.session, along_tree, self.in_step, window
             )

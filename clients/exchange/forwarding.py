@@ -296,7 +296,8 @@ class Contradictions:
 
         Only each author's earliest conflicting round is retained.
         """
-        name, data = _format_key(round, author), came.envelope
+        name = _format_key(round, author)
+        data = came.envelope
         first = self._held.get(name) or self._received.setdefault(name, data)
         if contradict(first, data) and (author not in self.found or round < self.found[author][0]):
             self.found[author] = round, (first, data), came.data

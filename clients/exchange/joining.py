@@ -19,9 +19,11 @@ from symphony_fl.refusals import TooLarge
 
 def shared_state(exchange: Exchange, state: State) -> tuple[SharedState, list[bytes]]:
     """Return the state that all agents share after this agent's last round, and the envelopes of later rounds."""
-    rule, settled = exchange.rule, _find_settled_round(exchange, state.round)
+    rule = exchange.rule
+    settled = _find_settled_round(exchange, state.round)
     assert isinstance(rule, Epidemic) and exchange.forwarding is not None  # ensured by check_recipe
-    later, counted = [], []
+    later = []
+    counted = []
     for name, data in state.held.items():
         round, author = map(int, name.split("/"))
         if round > settled:
@@ -60,7 +62,9 @@ def go_on_from(exchange: Exchange, state: State, shared: SharedState, round: int
     rule.go_on_from(shared.total, shared.round, missing)
     state.round = round
     state.excluded = {did: [author, first] for author, did, first in shared.excluded}
-    state.held, state.evidence, state.relay = {}, {}, {}
+    state.held = {}
+    state.evidence = {}
+    state.relay = {}
     state.last_seen = dict.fromkeys(state.roster.values(), shared.round)
     state.adapter = rule.merge(state.adapter, [], round)
 

@@ -106,7 +106,8 @@ class ReplicatedExchange(Exchange):
             replaced=replaced(state),
         )
         counts: Counter[str] = Counter()
-        received, rewards = [], []
+        received = []
+        rewards = []
         for data in mail.values():
             try:
                 update = open_envelope(data, expected)
@@ -148,7 +149,8 @@ class ReplicatedExchange(Exchange):
 
         Raises FromTheFuture or TooLarge if training cannot have produced it.
         """
-        rounds, total = checkpoint.info.round, checkpoint.read_arrays().get(TOTAL, np.zeros(1))
+        rounds = checkpoint.info.round
+        total = checkpoint.read_arrays().get(TOTAL, np.zeros(1))
         if rounds > self.last_round:
             raise FromTheFuture(
                 f"the checkpoint is for round {rounds}, but the last round is {self.last_round}"
@@ -163,7 +165,8 @@ class ReplicatedExchange(Exchange):
 
     def _rebuild(self, state: State) -> None:
         """Drop the stored updates outside the span or of non-members, and recompute the rule and `state.adapter`."""
-        first, last = self.checkpoint.info.round, self.newest_round(state)
+        first = self.checkpoint.info.round
+        last = self.newest_round(state)
         state.held = {
             format_key(blob): data
             for blob, data in list_updates(state).items()

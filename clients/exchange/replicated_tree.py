@@ -36,7 +36,8 @@ class ReplicatedTreeExchange(TreeExchange, ReplicatedExchange):
         `data` is the signed message that `result` was decoded from.
         Raises Refusal if it is a duplicate, is from a non-member, or its round is already in the checkpoint.
         """
-        blob, stored = BlobId(result.update.round, result.author, hash_blob(data)), list_updates(state)
+        blob = BlobId(result.update.round, result.author, hash_blob(data))
+        stored = list_updates(state)
         if blob.round <= self.checkpoint.info.round:
             raise TooStale(f"round {blob.round} is already part of the checkpoint")
         self._check_tenure(blob.author, blob.round)

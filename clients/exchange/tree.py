@@ -22,7 +22,9 @@ from symphony_fl.exchange.rules.tree_sum import TreeSum
 from symphony_fl.refusals import Misdirected, Refusal, Replayed, TooMany
 
 CONTRIBUTIONS_ARRAY = "contributions"
-SENT, ACKNOWLEDGED, RETURNED = "sent", "acknowledged", "returned"
+SENT = "sent"
+ACKNOWLEDGED = "acknowledged"
+RETURNED = "returned"
 
 
 class TreeExchange(Exchange):
@@ -111,7 +113,9 @@ class TreeExchange(Exchange):
                 opened.append(self.open_input(state, data, round))
             except Refusal as error:
                 counts[f"refused/{error.name}"] += 1
-        tree, accepted, contributors = self.build_tree(round), [], set[int]()
+        tree = self.build_tree(round)
+        accepted = []
+        contributors: set[int] = set()
         for message in sorted(opened, key=lambda one: tree.locate(one.author)):
             if message.update.round != round or contributors & message.contributors:
                 counts["duplicates"] += 1

@@ -46,7 +46,9 @@ def set_message_id(message: Message, message_id: str) -> None:
 
 def set_task_identity(run_id: int, node_id: int) -> None:
     """Set Flower's process-wide run and node ids, so that a process that Flower did not start can create messages."""
-    TaskIdentity.run_id, TaskIdentity.node_id, TaskIdentity.task_id = run_id, node_id, 1
+    TaskIdentity.run_id = run_id
+    TaskIdentity.node_id = node_id
+    TaskIdentity.task_id = 1
 
 
 def get_retry_invoker(grid: Grid) -> Any:

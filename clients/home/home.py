@@ -32,8 +32,10 @@ from symphony_fl.identity.key_file import KEY_FILE, check_pins, open_key_file
 from symphony_fl.storage.folders import locked
 
 GONE = ".gone-"  # name prefix of a directory being deleted; not a valid run name
-STATE, COPY = "state.safetensors", "state.copy.safetensors"
-MAIL, MAIL_COPY = "mail.safetensors", "mail.copy.safetensors"
+STATE = "state.safetensors"
+COPY = "state.copy.safetensors"
+MAIL = "mail.safetensors"
+MAIL_COPY = "mail.copy.safetensors"
 
 
 class Home:

@@ -80,7 +80,8 @@ def read_pins(home: Path) -> Pins | None:
         raise PinsError(
             f"{path}: must be an object with the key agents, and optionally encryption and recipe"
         )
-    encryption, recipe = values.get("encryption", ""), values.get("recipe", "")
+    encryption = values.get("encryption", "")
+    recipe = values.get("recipe", "")
     if encryption not in ("", "edge"):
         raise PinsError(f"{path}: encryption = {encryption!r}: must be 'edge' or left out")
     if not isinstance(recipe, str):

@@ -34,7 +34,8 @@ class ReplicatedFile(Generic[T]):
     """
 
     def __init__(self, main: Path, copy: Path, read: Callable[[Path], T]) -> None:
-        self.main, self.copy = main, copy
+        self.main = main
+        self.copy = copy
         self._read = read
 
     def write(self, data: bytes) -> None:

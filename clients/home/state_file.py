@@ -187,7 +187,8 @@ def _serialize(meta: Mapping[str, Any], tensors: Mapping[str, np.ndarray]) -> tu
         if digest in first and (name in integer_names) == (first[digest] in integer_names):
             same[name] = first[digest]
             continue
-        stored[name], digests[name] = narrow, digest
+        stored[name] = narrow
+        digests[name] = digest
         first.setdefault(digest, name)
     text = json.dumps({"format": FORMAT, "same": same, "whole": integer_names, **meta})
     checksum = compute_checksum(text, digests)
@@ -204,7 +205,8 @@ def _read_file(path: Path) -> tuple[dict[str, Any], dict[str, np.ndarray], str]:
         raise DamagedError(f"{path}: corrupt (not a regular file)")
     try:
         with safe_open(path, framework="numpy") as file:
-            text, checksum = file.metadata()["state"], file.metadata()["sha256"]
+            text = file.metadata()["state"]
+            checksum = file.metadata()["sha256"]
             arrays = {name: file.get_tensor(name) for name in file.keys()}
         meta: dict[str, Any] = dict(json.loads(text))
     except (SafetensorError, KeyError, TypeError, ValueError, OSError) as error:
@@ -224,7 +226,8 @@ def _read_file(path: Path) -> tuple[dict[str, Any], dict[str, np.ndarray], str]:
 
 def _narrow_integers(numbers: np.ndarray) -> np.ndarray:
     """Truncate int64 [...] to as few bytes as the largest needs: uint8 [..., bytes], little-endian."""
-    low, high = int(numbers.min(initial=0)), int(numbers.max(initial=0))
+    low = int(numbers.min(initial=0))
+    high = int(numbers.max(initial=0))
     width = 1 + max(high.bit_length(), (~low).bit_length()) // 8
     return np.ascontiguousarray(_view_bytes(np.ascontiguousarray(numbers, "<i8"))[..., :width])
 

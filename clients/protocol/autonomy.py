@@ -25,7 +25,8 @@ from symphony_fl.mesh.progress import EndReason, RunSummary
 from symphony_fl.mesh.progress import PeerProgress as PeerProgress
 from symphony_fl.mesh.progress import RunPhase as RunPhase
 
-LAUNCH, SYNC = "launch", "sync"
+LAUNCH = "launch"
+SYNC = "sync"
 OPERATOR = "operator"  # did:key that may stop the run
 SECONDS = "seconds"  # remaining training time, a float
 CONFIRMED = "confirmed"  # `number_report` of the newest report that the server has stored

@@ -34,7 +34,12 @@ from symphony_fl.refusals import Refusal
 
 # The protocol version. Increase it when nodes and servers of two releases would misread each other.
 PROTOCOL = 2
-CONFIG, MAIL, OUTBOX, ARRAYS, METRICS, DETAILS = "config", "mail", "outbox", "arrays", "metrics", "details"
+CONFIG = "config"
+MAIL = "mail"
+OUTBOX = "outbox"
+ARRAYS = "arrays"
+METRICS = "metrics"
+DETAILS = "details"
 NUM_PARTITIONS = "num-partitions"
 ROUND = "server-round"  # the key Flower's own strategies use
 NEWEST = "newest-round"  # without a round barrier: the highest round that any agent has begun
@@ -43,10 +48,15 @@ ROTATIONS = "rotations"  # key rotations in a config record; absent where there 
 WHOLE = "whole"  # whether a late joiner requests the shared state itself or only a signature of it
 VOUCH = "vouch"
 CHUNK = "chunk"  # label of a part of a large shared state, described by these config keys:
-OFFSET, LENGTH, SIZE, CHECKSUM = "offset", "length", "size", "checksum"
-NONCE, PROOF = "nonce", "proof"  # of a handshake and its reply (`identity/proof_of_possession.py`)
+OFFSET = "offset"
+LENGTH = "length"
+SIZE = "size"
+CHECKSUM = "checksum"
+NONCE = "nonce"  # of a handshake
+PROOF = "proof"  # of its reply (`identity/proof_of_possession.py`)
 ADDRESSES = "addresses"  # addresses of endpoints, JSON in a config record; absent where there are none
-SUM, IS_RESULT = "sum", "is-result"  # the query to a relay, and whether it is the root
+SUM = "sum"  # the query to a relay
+IS_RESULT = "is-result"  # whether that relay is the root
 ADAPTER = "adapter"  # the one array of a FedAvg message
 MAX_DETAILS = 1 << 20  # characters of JSON the server reads from one reply
 MAX_ENVELOPES = 4096  # envelopes in one message

@@ -27,7 +27,8 @@ from symphony_fl.refusals import Malformed, Oversized
 from symphony_fl.society.actions import Send
 from symphony_fl.society.beacons.contract import PAYLOAD_LIMIT, Award
 
-FEEDBACK, STORED = "feedback", "stored"
+FEEDBACK = "feedback"
+STORED = "stored"
 ANSWERS_FILE = "answers.db"
 MAX_ANSWERS = 100_000  # the newest answers, which can still get feedback
 MAX_RECORDS = 64
@@ -107,7 +108,8 @@ class FeedbackLink:
     """Both ends of the exchange. It runs on the endpoint's thread, and writes to disk on another."""
 
     def __init__(self, inbox: FeedbackInbox, send: Callable[[Send], None]) -> None:
-        self._inbox, self._send = inbox, send
+        self._inbox = inbox
+        self._send = send
         self._awaited: dict[tuple[str, bytes], asyncio.Future[bool]] = {}
         self._storing: set[asyncio.Task[None]] = set()
 

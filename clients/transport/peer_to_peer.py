@@ -96,7 +96,8 @@ class PeerToPeer(MailboxOnly):
 
     def know(self, addresses: Mapping[int, tuple[str, ...]]) -> None:
         """Refresh the neighbours that may deliver, and record addresses by agent. A new address ends its backoff."""
-        exchange, state = self._agent.exchange, self._agent.state
+        exchange = self._agent.exchange
+        state = self._agent.state
         near = set(exchange.near(state))
         self._peers = {did: int(agent_id) for agent_id, did in state.roster.items() if did in near}
         for agent_id, peer_addresses in addresses.items():
@@ -136,7 +137,8 @@ class PeerToPeer(MailboxOnly):
         (bytes received directly) and `refused/<error>`.
         """
         names = self._inbox.names(before)
-        rejections, self._rejections = self._rejections, Counter()
+        rejections = self._rejections
+        self._rejections = Counter()
         counts: Counter[str] = Counter({f"refused/{name}": n for name, n in rejections.items()})
         envelopes: dict[str, bytes] = {}
         for sender, round in names:
@@ -222,7 +224,8 @@ class PeerToPeer(MailboxOnly):
         """Return the undelivered part of a round's outbox, readdressed for the mailbox; empty in autonomous runs."""
         if self._agent.recipe.autonomous:  # replication has its own fallback
             return {}
-        neighbours, done = self._list_neighbours(round), self._delivered.get(round, [])
+        neighbours = self._list_neighbours(round)
+        done = self._delivered.get(round, [])
         rest: dict[str, bytes] = {}
         for label, data in outbox.items():
             waiting = [agent_id for agent_id in recipients_in(label, neighbours) if agent_id not in done]

@@ -183,7 +183,8 @@ class RequestService:
 
     def _collect_status(self) -> dict[str, int]:
         """Return the counters of `status`. Must run on the endpoint's thread."""
-        member, directory = self._member, self._directory
+        member = self._member
+        directory = self._directory
         counters = {"registered": int(directory.registered), "neighbours": len(member.neighbours)}
         if self._answering.took:
             counters["last answer, ms"] = round(1000 * self._answering.took)

@@ -87,7 +87,8 @@ class ResourceChecks:
         waiting = [did for did, addresses in neighbours.items() if addresses and did not in self._checked]
         if not waiting or ledger is None:
             return
-        did, nonce = waiting[0], secrets.token_bytes(NONCE_BYTES)
+        did = waiting[0]
+        nonce = secrets.token_bytes(NONCE_BYTES)
         response = self._endpoint.ask(Destination(did, neighbours[did], nonce), SECONDS)
         if response is None:
             return

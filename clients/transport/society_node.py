@@ -85,7 +85,8 @@ class SocietyNode:
 
     def answer(self, work: Work, payload: bytes | None, adapter: bytes) -> None:
         """Send the requester a task's answer and the adapter's digest. A payload of None abandons the task."""
-        digest, done = work.award.digest, payload is not None
+        digest = work.award.digest
+        done = payload is not None
         self._reported.pop(digest, None)
         self.call(
             lambda: self._perform_actions(self._member.answer(digest, payload or b"", adapter, done=done))
@@ -93,7 +94,8 @@ class SocietyNode:
 
     def report_progress(self, work: Work, payload: bytes) -> None:
         """Send `payload`, a serialized partial answer to `work`, without waiting, unless the last was too recent."""
-        digest, now = work.award.digest, time.monotonic()
+        digest = work.award.digest
+        now = time.monotonic()
         if now >= self._reported.get(digest, 0.0) + len(self._reported) / PROGRESS_RATE:
             self._reported[digest] = now
             self._endpoint.loop.call(

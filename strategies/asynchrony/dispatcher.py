@@ -23,7 +23,8 @@ from strategies.recorder import Recorder, Report
 from strategies.roster import Roster
 
 REFRESH_SECONDS = 3.0  # interval between roster refreshes
-BACKOFF_SECONDS, MOST_BACKOFF = 1.0, 60.0  # retry delay, doubled with every failure
+BACKOFF_SECONDS = 1.0  # retry delay, doubled with every failure
+MOST_BACKOFF = 60.0
 PATIENCE = 3  # consecutive failures after which an agent counts as absent
 
 

@@ -20,7 +20,9 @@ from strategies.recorder import Recorder, Report
 from symphony_fl.metrics.history import Event
 from symphony_fl.tracking.tracker import Tracker
 
-MAILBOX, CARRIED = "mailbox/", "carried/"  # prefixes of the bytes that the server counts
+# Prefixes of the bytes that the server counts
+MAILBOX = "mailbox/"
+CARRIED = "carried/"
 
 
 class _Entry(BaseModel, extra="allow", strict=True):
@@ -40,7 +42,9 @@ class Collector:
     def __init__(self, recorder: Recorder, tracker: Tracker, last_round: int) -> None:
         self.confirmed: Counter[int] = Counter()
         self.counts: defaultdict[int, Counter[str]] = defaultdict(Counter)
-        self._recorder, self._history, self._tracker = recorder, recorder.history, tracker
+        self._recorder = recorder
+        self._history = recorder.history
+        self._tracker = tracker
         self._last_round = last_round
         self._trained = Counter({event.agent: event.round for event in self._history.events("train")})
         self._open = set(self._history.rounds("train")) - set(self._history.rounds("server"))

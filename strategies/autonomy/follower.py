@@ -65,7 +65,8 @@ class _OwnCollector(Collector):
 
 def follow(folder: Path) -> None:
     """Enter or resume the run of a directory, record it to its end, and publish the result. Raises EdgeError."""
-    member, recipe = read_member(folder), load_recipe(str(folder / RECIPE))
+    member = read_member(folder)
+    recipe = load_recipe(str(folder / RECIPE))
     if not (member.home / ASSIGNMENT).exists():
         print("loading and evaluating the model ...")
         if member.invitation:
@@ -73,7 +74,8 @@ def follow(folder: Path) -> None:
         else:
             start_run(recipe_from_json(member.recipe), folder, member.device.folder, is_member=True)
     first = (member.home / FIRST_REPORT).read_text()
-    identity, roster = json.loads(first), Roster(1, ConfigRecord(), models=len(recipe.list_cohorts()))
+    identity = json.loads(first)
+    roster = Roster(1, ConfigRecord(), models=len(recipe.list_cohorts()))
     recipe = restore_cohort(recipe, member.home)
     roster.restore(
         [
@@ -91,10 +93,8 @@ def follow(folder: Path) -> None:
     )
     with lock_run(folder):
         write_json(folder / AGENTS, roster.summary())
-        history, tracker = (
-            History(folder / "history.jsonl", write=True),
-            open_tracker(recipe, member.name, folder),
-        )
+        history = History(folder / "history.jsonl", write=True)
+        tracker = open_tracker(recipe, member.name, folder)
         started = time.monotonic()
         recorder = Recorder(
             history,
@@ -113,7 +113,8 @@ def follow(folder: Path) -> None:
             tracker.finish(KILLED)
             raise
         previous = read_result(folder) if (folder / RESULT).exists() else {}
-        outcome, error = _summarize(member, progress, previous), None
+        outcome = _summarize(member, progress, previous)
+        error = None
         started -= previous.get("seconds", 0.0)
         if progress.ended_by in ("failed", "revoked"):
             error = EdgeError(
@@ -126,7 +127,9 @@ def follow(folder: Path) -> None:
 
 def _collect(member: RunMember, recipe: Recipe, collector: Collector, history: History) -> Progress:
     """Store reports and print progress until the agent has finished and no live peer needs its updates."""
-    shown, shown_at, busy_at = "", 0.0, time.monotonic()
+    shown = ""
+    shown_at = 0.0
+    busy_at = time.monotonic()
     while True:
         time.sleep(POLL_SECONDS)
         request = RecordDict({CONFIG: ConfigRecord({"run": member.name, CONFIRMED: collector.confirmed[0]})})
@@ -141,7 +144,8 @@ def _collect(member: RunMember, recipe: Recipe, collector: Collector, history: H
         collector.close_rounds([0])
         line = describe_progress(recipe, member.device.number, progress, history)
         if line != shown or time.monotonic() - shown_at > REPEAT_SECONDS:
-            shown, shown_at = line, time.monotonic()
+            shown = line
+            shown_at = time.monotonic()
             print(line)
         if (FINAL not in reply and progress.phase != "failed") or progress.backlog:
             busy_at = time.monotonic()
@@ -169,8 +173,16 @@ def describe_progress(recipe: Recipe, own: int, progress: Progress, history: His
         own: "you, paused" if progress.phase == "paused" else "you"
     }
     for index, peer in progress.peers.items():
-        silent = "revoked" if peer.revoked else "connecting" if peer.contact_seconds is None else "absent"
-        members[index] = "done" if peer.agrees else f"round {peer.round}" if peer.alive else silent
+        if peer.agrees:
+            members[index] = "done"
+        elif peer.alive:
+            members[index] = f"round {peer.round}"
+        elif peer.revoked:
+            members[index] = "revoked"
+        elif peer.contact_seconds is None:
+            members[index] = "connecting"
+        else:
+            members[index] = "absent"
     return (
         f"{', '.join(parts)}; members {', '.join(f'{index} ({state})' for index, state in members.items())}"
     )

@@ -32,13 +32,11 @@ class Members:
     def __init__(
         self, recipe: Recipe, name: str, folder: Path, roster: Roster, state: AutonomousState
     ) -> None:
-        self._recipe, self._name, self._folder, self._roster, self._state = (
-            recipe,
-            name,
-            folder,
-            roster,
-            state,
-        )
+        self._recipe = recipe
+        self._name = name
+        self._folder = folder
+        self._roster = roster
+        self._state = state
         self._key = load_operator_key(folder)
         operator = did_from_public_key(public_key_of(self._key))
         self.log = MemberLog(hash_run(name, recipe.identity), operator, recipe.agents, state.records)

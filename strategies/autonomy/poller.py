@@ -101,7 +101,9 @@ class Poller:
     ) -> None:
         self._members = members
         self.links = {member.agent: Link(now) for member in roster.members()}
-        self._grid, self._roster, self._collector = grid, roster, collector
+        self._grid = grid
+        self._roster = roster
+        self._collector = collector
         self._build_config = build_config
         self._mailbox = Mailbox(MAILBOX_BYTES)
         self._requests: dict[str, _Request] = {}
@@ -138,10 +140,12 @@ class Poller:
         A `sync` follows every `launch`. Packets leave the mailbox once sent, and the timeout doubles with each
         unanswered message.
         """
-        keys, introduction = tuple(m.did for m in self._roster.members()), self._roster.introduction()
+        keys = tuple(m.did for m in self._roster.members())
+        introduction = self._roster.introduction()
         is_revoked = self._is_revoked(member.agent)
         kind = SYNC if link.keys == keys or link.sync_next or is_revoked else LAUNCH
-        config, counts = self._build_config(kind), self._collector.counts[member.agent]
+        config = self._build_config(kind)
+        counts = self._collector.counts[member.agent]
         content = RecordDict({CONFIG: config})
         if kind == LAUNCH:
             config.update(introduction)
@@ -155,7 +159,8 @@ class Poller:
         counts[f"{CARRIED}flower"] += content_bytes(content)
         seconds = REPLY_SECONDS * 2 ** min(link.unanswered[kind], 5)
         link.unanswered[kind] += 1
-        link.due, link.sync_next = now + SYNC_SECONDS, kind == LAUNCH
+        link.due = now + SYNC_SECONDS
+        link.sync_next = kind == LAUNCH
         message = Message(content, member.node, f"query.{kind}", ttl=seconds)
         for name in filter(None, self._grid.push_messages([message])):
             self._requests[name] = _Request(member.agent, member.node, kind, keys, now + seconds)
@@ -165,7 +170,8 @@ class Poller:
 
         Errors are recorded on the link, not raised. A revoked agent's reply is ignored.
         """
-        agent, link = request.agent, self.links[request.agent]
+        agent = request.agent
+        link = self.links[request.agent]
         link.due = now + SYNC_SECONDS
         if self._is_revoked(agent):
             link.unanswered.clear()
@@ -184,13 +190,16 @@ class Poller:
         self._collector.counts[agent][f"{CARRIED}flower"] += content_bytes(reply.content)
         try:
             if request.kind == LAUNCH:
-                link.keys, link.due = request.keys, now
+                link.keys = request.keys
+                link.due = now
             else:
                 config = reply.content.config_records.get(CONFIG, ConfigRecord())
                 problem = config.pop(PROBLEM, "")
                 link.problem = str(problem) if problem in ("", *KINDS) else OTHER
                 if not config:  # its agent is closed
-                    link.keys, link.progress, link.final = (), None, None
+                    link.keys = ()
+                    link.progress = None
+                    link.final = None
                     return bool(link.problem)
                 self._read_sync(agent, link, reply.content, now)
             self._roster.moved(agent, unpack_addresses(reply.content))
@@ -198,7 +207,8 @@ class Poller:
             self._collector.reject(agent, MessageError(str(error)))
             link.failure = printable(str(error))
             return False
-        link.contact, link.failure = now, ""
+        link.contact = now
+        link.failure = ""
         return True
 
     def _read_sync(self, agent: int, link: Link, content: RecordDict, now: float) -> None:
@@ -206,7 +216,8 @@ class Poller:
 
         Raises if the progress, a membership record or a size is invalid. An invalid report is only counted.
         """
-        progress, reports = _read_progress(content), config_value(content, REPORTS, list)
+        progress = _read_progress(content)
+        reports = config_value(content, REPORTS, list)
         limit = max(MAX_REPORTS_BYTES, MAX_DETAILS)
         if not all(isinstance(text, str) and text for text in reports) or sum(map(len, reports)) > limit:
             raise MessageError(f"{REPORTS}: must be strings of at most {limit} characters in total")

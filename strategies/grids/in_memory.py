@@ -187,7 +187,8 @@ class InMemoryGrid(OurGrid):
 
         The reply is an error if the handler raised, or `ATTEMPTS` workers died.
         """
-        kind, content = job.message.metadata.message_type, to_bytes(job.message.content)
+        kind = job.message.metadata.message_type
+        content = to_bytes(job.message.content)
         reason = ""
         for _ in range(ATTEMPTS):
             try:

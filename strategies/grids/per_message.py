@@ -137,7 +137,8 @@ class PerMessageGrid(GridWrapper):
     def _start_pull(self, name: str) -> _Pull:
         """Start fetching the reply to the message with id `name` on a new thread."""
         pull = _Pull(self._clock())
-        self._pulls[name], self._last_pulled[name] = pull, pull.began
+        self._pulls[name] = pull
+        self._last_pulled[name] = pull.began
         threading.Thread(target=self._run_pull, args=(name, pull), name="pull", daemon=True).start()
         return pull
 
@@ -150,7 +151,8 @@ class PerMessageGrid(GridWrapper):
         except BaseException as raised:  # includes Flower's stop signal; re-raised in the caller
             error = raised
         with self._condition:
-            pull.replies, pull.error = replies, error
+            pull.replies = replies
+            pull.error = error
             self._condition.notify_all()
 
     def _finish_pull(self, name: str, pull: _Pull) -> list[Message]:

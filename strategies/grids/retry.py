@@ -68,7 +68,8 @@ class RetryGrid(GridWrapper):
         self, messages: Iterable[Message], *, timeout: float | None = None
     ) -> Iterable[Message]:
         """Send messages, with retries, and return the replies that arrive within `timeout` seconds."""
-        messages, began = list(messages), self._clock()
+        messages = list(messages)
+        began = self._clock()
         accepted = set(self.push_messages(messages))  # excludes messages that Flower rejected
         waiting = {  # by message id; a resent request has several
             message.metadata.message_id: _Request(message, began)

@@ -156,9 +156,11 @@ class Guests:
         length = CHUNK_BYTES
         while time.monotonic() < deadline:
             request = ConfigRecord({**config, WHOLE: True, OFFSET: offset, LENGTH: length})
-            sent, received = self._query_agents(grid, [host], request).get(host.agent), None
+            sent = self._query_agents(grid, [host], request).get(host.agent)
+            received = None
             if sent is not None:
-                content, header = _read_content(sent), ConfigRecord({**config})
+                content = _read_content(sent)
+                header = ConfigRecord({**config})
                 parts = unpack_envelopes(content, OUTBOX)
                 if not parts:
                     raise MessageError("the state is empty")
@@ -174,16 +176,20 @@ class Guests:
                 total += relayed
                 received = self._query_agents(grid, [joiner], header, parts).get(joiner.agent)
             if received is None:
-                timeouts, length = timeouts + 1, max(length // 2, CHUNK_BYTES // 32)
+                timeouts = timeouts + 1
+                length = max(length // 2, CHUNK_BYTES // 32)
                 if timeouts == ATTEMPTS:
                     raise (MessageError if sent is None else TimeoutError)(f"no reply in {ATTEMPTS} attempts")
                 self._roster.refresh(grid)
-                host, joiner = self._find_member(host), self._find_member(joiner)
+                host = self._find_member(host)
+                joiner = self._find_member(joiner)
                 continue
             content = _read_content(received)
             if OFFSET not in content.config_records.get(CONFIG, ()):
                 return total
-            previous, offset, timeouts = offset, config_value(content, OFFSET, int), 0
+            previous = offset
+            offset = config_value(content, OFFSET, int)
+            timeouts = 0
             restarts += offset <= previous  # as when the reply to the last chunk was lost
             if restarts == ATTEMPTS:
                 raise MessageError("the transfer makes no progress")

@@ -70,7 +70,8 @@ def read_introduction(node: int, content: RecordDict, last_round: int) -> Member
                 f"{OUTBOX}: label {key!r:.80}: must be ROUND/LABEL, with a round of at most {last_round}"
             )
         outbox.setdefault(int(outbox_round), {})[label] = data
-    agent, round = config_value(content, "agent", int), config_value(content, "round", int)
+    agent = config_value(content, "agent", int)
+    round = config_value(content, "round", int)
     if not 0 <= round <= last_round:
         raise MessageError(f"{CONFIG}.round = {round}: must be from 0 to {last_round}")
     rotations = unpack_rotations(content)

@@ -29,7 +29,8 @@ from symphony_fl.launch.prctl import go_as
 from symphony_fl.launch.processes import can_fork, spawn_module
 
 STARTED = ("flwr-serverapp", "flwr-simulation")  # program names, which are also Flower's task types
-MODULE, TASK = "strategies.superlink.executor", "--task"
+MODULE = "strategies.superlink.executor"
+TASK = "--task"
 OURS = ("clients", "strategies", "symphony_fl")
 
 

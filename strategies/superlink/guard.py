@@ -37,9 +37,15 @@ from clients.flower_patches.internals import UnknownFlower, check_shapes
 from symphony_fl.launch.credential import FLEET_HEADER
 from symphony_fl.storage.private import EdgeError, private_file
 
-CONTROL, FLEET, RUNTIME = "/v1/control/", "/v1/fleet/", "/v1/runtime/"
+CONTROL = "/v1/control/"
+FLEET = "/v1/fleet/"
+RUNTIME = "/v1/runtime/"
 ACQUIRE = RUNTIME + "acquire-task"
-MAX_ACQUIRE, MAX_RUNTIME = 64 << 10, 64 << 20  # body size limits in bytes
+
+# Body size limits in bytes
+MAX_ACQUIRE = 64 << 10
+MAX_RUNTIME = 64 << 20
+
 GRPC = ("FLWR_INTERNAL_GRPC_CONTROL_API", "FLWR_INTERNAL_GRPC_FLEET_API")  # would open unguarded ports
 
 
@@ -77,7 +83,8 @@ class Guard:
 
     async def _check_request(self, scope: Scope) -> int | None:
         """Return the HTTP status that rejects a request, or None to allow it. Reads only its path and headers."""
-        path, method = scope["path"], scope["method"]
+        path = scope["path"]
+        method = scope["method"]
         headers = [(name.lower(), value) for name, value in scope["headers"]]
         if path == "/health" and method in ("GET", "HEAD"):
             return 413 if _read_content_length(headers) else None

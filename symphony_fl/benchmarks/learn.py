@@ -141,7 +141,8 @@ def _take_turns(
     for round in range(rounds + 1):
         for name, candidate in candidates.items():
             candidate.policy.set(start)
-            started, cpu = time.perf_counter(), time.process_time()
+            started = time.perf_counter()
+            cpu = time.process_time()
             report = candidate.learner.improve(round, steps)
             if round > 0:  # the first one warms up
                 turn = _Turn(time.perf_counter() - started, time.process_time() - cpu, report)

@@ -26,7 +26,8 @@ from symphony_fl.society.routing.lin_ucb import LinUCB
 
 SEEDS = (0, 1, 2)
 PER_SKILL = 50  # tasks
-REQUESTS, PART = 200, 50  # the first and the last PART requests are reported separately
+REQUESTS = 200
+PART = 50  # the first and the last PART requests are reported separately
 UNKNOWN = 0.5  # confidence bid by agents without a self-evaluation
 MORE = ("rounds=5", "tasks.evaluate_every=5", "tracking.plots=false")
 GAINS = (
@@ -122,11 +123,14 @@ def _route_requests(requests: Sequence[Request], *, feedback: bool) -> tuple[np.
 
     Returns whether each went to the best agent, and its reward, float64 [T] each.
     """
-    router, best, rewards = LinUCB(), np.zeros(len(requests)), np.zeros(len(requests))
+    router = LinUCB()
+    best = np.zeros(len(requests))
+    rewards = np.zeros(len(requests))
     for index, request in enumerate(requests):
         choice = router.rank(request.requirements, request.bids, SECONDS)[0]
         winner = request.bids.index(choice.bid)
-        best[index], rewards[index] = request.worth[winner] == request.worth.max(), request.rewards[winner]
+        best[index] = request.worth[winner] == request.worth.max()
+        rewards[index] = request.rewards[winner]
         if feedback:
             router.learn(choice, float(rewards[index]))
     return best, rewards

@@ -34,7 +34,8 @@ WORDS = {
     "add": "{} plus {}",
     "subtract": "{} minus {}",
 }
-REQUESTS, SEEDS = 200, (0, 1, 2)
+REQUESTS = 200
+SEEDS = (0, 1, 2)
 FIRST = ("rounds=4", "tasks.evaluate_every=4")
 AFTERWARDS = ("rounds=3", "learner.steps=2", "tasks.evaluate_every=3")
 TAUGHT = 2  # agents that retain their feedback

@@ -20,7 +20,9 @@ from typing import Any
 from symphony_fl.metrics.statistics import estimate
 
 SAMPLES = 8
-TASKS, STEPS, BATCH = 2000, 150, 32  # the verifier's training tasks, optimizer steps and pairs per step
+TASKS = 2000  # on which the verifier trains
+STEPS = 150  # of its optimizer
+BATCH = 32  # pairs per step
 
 
 def run(seeds: Sequence[int] = (0, 1, 2)) -> dict[str, Any]:

@@ -78,7 +78,8 @@ class Copy:
     def clone(self) -> Copy:
         """Return an independent copy."""
         other = Copy(self.public, float(self._momentum))
-        other.policy, other.version = self.policy.copy(), self.version
+        other.policy = self.policy.copy()
+        other.version = self.version
         return other
 
     def arrays(self) -> dict[str, np.ndarray]:
@@ -142,7 +143,8 @@ class Publisher:
         if not self._queue:
             self._queue.extend(self._build_version(theta, version))
         if not self.bandwidth:
-            sent, self._queue = list(self._queue), deque()
+            sent = list(self._queue)
+            self._queue = deque()
             return sent
         self._credit += self.bandwidth
         sent = []

@@ -13,7 +13,8 @@ import numpy as np
 
 from symphony_fl.exchange.flat import Layout
 
-_A, _B = ".lora_A.", ".lora_B."
+_A = ".lora_A."
+_B = ".lora_B."
 
 
 def lora_merge_error(layout: Layout, adapters: Sequence[np.ndarray]) -> float | None:
@@ -31,7 +32,8 @@ def lora_merge_error(layout: Layout, adapters: Sequence[np.ndarray]) -> float | 
     None where the layout has no pair of factors (a frozen A, an r x r core): averages are exact then. 0.0 where all
     products are zero, as at the start of a run.
     """
-    slices, shapes = layout.slices(), dict(zip(layout.names, layout.shapes, strict=True))
+    slices = layout.slices()
+    shapes = dict(zip(layout.names, layout.shapes, strict=True))
     pairs = [(name, name.replace(_A, _B)) for name in layout.names if _A in name]
     if not pairs:
         return None

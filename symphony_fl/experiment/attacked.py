@@ -14,7 +14,8 @@ from typing import Any
 from symphony_fl.metrics.statistics import Estimate, estimate, paired
 from symphony_fl.reports.tables import Table
 
-ATTACK, SILENT = "adversary.attack=", "adversary.attack=silent"
+ATTACK = "adversary.attack="
+SILENT = "adversary.attack=silent"
 _ATTACK_OPTIONS = ("adversary.attack.", "adversary.rounds=", "adversary.ahead=")
 
 
@@ -61,7 +62,8 @@ def losses(rows: Sequence[Mapping[str, Any]]) -> list[Loss]:
     results = []
     for point, values in reached.items():
         control = reached.get(silent_twin(point) or "", {})
-        lost, average = paired(control, values), estimate(control.values())
+        lost = paired(control, values)
+        average = estimate(control.values())
         if lost is not None and average is not None:
             worst = max(control[seed] - values[seed] for seed in control.keys() & values.keys())
             results.append(Loss(point, average, lost, worst))

@@ -43,7 +43,9 @@ class Paradigm:
     sibling: str = ""
 
 
-CENTRAL, GOSSIP, ALONE = "sync_centralized", "given_tasks", "isolated"
+CENTRAL = "sync_centralized"
+GOSSIP = "given_tasks"
+ALONE = "isolated"
 PLAY = "default"
 """The default recipe."""
 

@@ -24,7 +24,8 @@ from symphony_fl.reports.pages import render as render_page
 from symphony_fl.reports.tables import Table
 from symphony_fl.storage.folders import write_json
 
-BEGIN, END = "<!-- paper tables: begin -->", "<!-- paper tables: end -->"
+BEGIN = "<!-- paper tables: begin -->"
+END = "<!-- paper tables: end -->"
 IN_README = ("paradigms", "broadcast", "generalisation", "stability", "delay", "time")
 """The tables that are copied into a README. The report has all."""
 
@@ -109,7 +110,9 @@ def write(
     """
     rows = [run_row(item, folder_of(item)) for item in planned]
     tables = all_tables(rows)
-    page, text, data = folder / "report.html", folder / "tables.md", folder / "rows.json"
+    page = folder / "report.html"
+    text = folder / "tables.md"
+    data = folder / "rows.json"
     recipes = {item.paradigm: item.recipe for item in planned}
     on = machine(APP_FOLDER) | {"Symphony-FL": __version__}
     page.write_text(render(rows, recipes, asked, on), encoding="utf-8")
@@ -177,7 +180,8 @@ def into_readme(readme: Path, tables: Mapping[str, Table], source: str) -> None:
     """
     check_marks(readme)
     text = readme.expanduser().read_text(encoding="utf-8")
-    before, after = text[: text.index(BEGIN) + len(BEGIN)], text[text.index(END) :]
+    before = text[: text.index(BEGIN) + len(BEGIN)]
+    after = text[text.index(END) :]
     between = "\n\n".join((source, *(tables[key].markdown() for key in IN_README)))
     readme.expanduser().write_text(f"{before}\n\n{between}\n\n{after}", encoding="utf-8")
 
@@ -189,7 +193,10 @@ def _render_plot(rows: Rows, name: str, plot: Plot) -> str:
 
 def _describe_agents(recipe: Recipe) -> dict[str, str]:
     """Describe the agents' configuration (section 6.1) from one recipe."""
-    model, adapter, learner, tasks = recipe.model, recipe.adapter, recipe.learner, recipe.tasks
+    model = recipe.model
+    adapter = recipe.adapter
+    learner = recipe.learner
+    tasks = recipe.tasks
     beyond = [*tasks.unseen, *tasks.harder]
     return {
         "Model": f"{model.name}, {model.dtype}, quantization {model.quantization}, on {model.device}",

@@ -143,7 +143,8 @@ def _compute_traffic_metrics(
     they send rollouts, and under FedAvg it includes the downloads. The reward gain compares the first and the
     last samples, equally many in all paradigms.
     """
-    sent, received = history.total("bytes/sent"), history.total("bytes/received")
+    sent = history.total("bytes/sent")
+    received = history.total("bytes/received")
     parameters = sum(sent.values())
     if is_centralized(recipe):
         parameters = sum(size for agent, size in received.items() if agent != TRAINER)

@@ -94,7 +94,8 @@ def _run_and_report(
     failures: list[Failure] = []
     futures = {pool.submit(_run_one, run_it, item, folder, say): item for item in todo}
     for num_done, future in enumerate(as_completed(futures), start=1):
-        item, error = futures[future], future.result()
+        item = futures[future]
+        error = future.result()
         if error:
             failures.append(Failure(item, error))
         elapsed = time.monotonic() - started

@@ -86,7 +86,8 @@ def _tabulate_generalisation(rows: Rows) -> Table:
 
     def gain(name: str, split: str) -> str:
         """Format the accuracy gain of the paradigm `name` on `split` since the start, paired by seed."""
-        after, before = rows.values(name, f"accuracy/{split}"), rows.values(name, f"accuracy/{split}/before")
+        after = rows.values(name, f"accuracy/{split}")
+        before = rows.values(name, f"accuracy/{split}/before")
         return text(paired(after, before), "+.3f")
 
     return _compare_paradigms(
@@ -152,7 +153,8 @@ def _tabulate_interaction(rows: Rows) -> Table:
 
     def quality(name: str) -> str:
         """Format the final accuracy of the paradigm `name` minus that of isolated agents, paired by seed."""
-        after, alone = rows.values(name, "accuracy/mean"), rows.values(ALONE, "accuracy/mean")
+        after = rows.values(name, "accuracy/mean")
+        alone = rows.values(ALONE, "accuracy/mean")
         both = sorted(after.keys() & alone.keys())
         return text(estimate(collaboration(after[seed], alone[seed]) for seed in both), "+.3f")
 

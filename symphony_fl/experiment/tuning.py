@@ -66,13 +66,17 @@ def choose_rate(name: str, trials: Trials) -> float:
 def format_trials(trials: Mapping[str, Trials]) -> str:
     """Format the validation result of each recipe and rate, and mark the chosen rates."""
     rates = sorted(next(iter(trials.values())))
-    rows, at_edge = [], []
+    rows = []
+    at_edge = []
     for name, results in trials.items():
-        best, cells = choose_rate(name, results), []
+        best = choose_rate(name, results)
+        cells = []
         for rate in rates:
             score = _read_criterion(results[rate])
             text = f"{score[0]} {score[1]:.3f}" if score else results[rate].get("stopped_by", "failed")
-            cells.append(text + " *" * (rate == best))
+            if rate == best:
+                text += " *"
+            cells.append(text)
         rows.append((name, *cells))
         at_edge += [name] if best in (rates[0], rates[-1]) else []
     note = f"Validation after training with seed {TUNING_SEED}; * marks the chosen learning rate."

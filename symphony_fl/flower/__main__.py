@@ -54,7 +54,8 @@ def run_peer(options: argparse.Namespace) -> None:
 
     Saves the final arrays if `--to` is given. Raises GossipError.
     """
-    app, overrides = AppFolder(options.app), parse_config("--run-config", options.run_config)
+    app = AppFolder(options.app)
+    overrides = parse_config("--run-config", options.run_config)
     app.check_overrides(overrides)
     founding = {
         name: getattr(options, name) for name in _FOUNDER_OPTIONS if getattr(options, name) is not None

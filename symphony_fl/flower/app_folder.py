@@ -28,7 +28,8 @@ class AppFolder:
         self._file = folder.expanduser().resolve() / "pyproject.toml"
         try:
             app = tomllib.loads(self._file.read_text(encoding="utf-8-sig"))["tool"]["flwr"]["app"]
-            self._components, self.run_config = dict(app["components"]), _flatten(app.get("config", {}))
+            self._components = dict(app["components"])
+            self.run_config = _flatten(app.get("config", {}))
         except OSError as error:
             raise GossipError(f"{self._file}: {error.strerror}; name the folder of a Flower app") from None
         except (tomllib.TOMLDecodeError, UnicodeError) as error:

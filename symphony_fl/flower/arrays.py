@@ -87,7 +87,9 @@ class ModelFormat:
                 f"the arrays differ from initial_arrays: missing {sorted(names - set(record))[:3]}, "
                 f"unexpected {sorted(set(record) - names)[:3]}; use the same model on the server and the clients"
             )
-        arrays, weights, parts = {}, np.empty(self.layout.size, np.float32), self.layout.slices()
+        arrays = {}
+        weights = np.empty(self.layout.size, np.float32)
+        parts = self.layout.slices()
         for name, shape, _, is_buffer in self.specs:
             arrays[name] = record[name].numpy()
             if arrays[name].shape != shape:
@@ -135,7 +137,8 @@ class ModelFormat:
 
     def read_buffers(self, data: bytes) -> dict[str, np.ndarray]:
         """Split the bytes of `Model.buffers` into flat array views by name. Raises GossipError for NaN or infinity."""
-        arrays, offset = {}, 0
+        arrays = {}
+        offset = 0
         for spec, dtype in self._buffers:
             array = arrays[spec.name] = np.frombuffer(data, dtype, math.prod(spec.shape), offset)
             offset += array.nbytes
@@ -145,10 +148,12 @@ class ModelFormat:
 
     def average_buffers(self, buffers: Sequence[bytes], weights: Sequence[float]) -> bytes:
         """Return the weighted mean of clients' buffer bytes. Integers are rounded, and unanimous values stay exact."""
-        clients, parts = [self.read_buffers(data) for data in buffers], []
+        clients = [self.read_buffers(data) for data in buffers]
+        parts = []
         for spec, dtype in self._buffers:
             values = np.stack([client[spec.name] for client in clients])
-            differs, result = (values != values[0]).any(axis=0), values[0].copy()
+            differs = (values != values[0]).any(axis=0)
+            result = values[0].copy()
             mean = np.asarray(weights) / sum(weights) @ values[:, differs]
             result[differs] = mean if dtype.kind == "f" else np.rint(mean)
             parts.append(result.astype(dtype).tobytes())

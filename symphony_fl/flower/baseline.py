@@ -44,7 +44,8 @@ class CountingGrid:
         """Add the messages' bytes to `traffic`, and return them."""
         messages = list(messages)
         for message in messages:
-            size, node = _count_bytes(message), message.metadata.dst_node_id
+            size = _count_bytes(message)
+            node = message.metadata.dst_node_id
             if node in self._addressed:
                 self.traffic.received += size
             elif size:

@@ -38,5 +38,6 @@ def _choose_rule(rounds: int, nodes: int, sampled: int) -> Literal["epidemic", "
 
     Flooding sends every update to every node; a tree sends all to a root, and its result to every node.
     """
-    flooded, summed = sampled * nodes, 2 * sampled + 1 + nodes
+    flooded = sampled * nodes
+    summed = 2 * sampled + 1 + nodes
     return "tree" if flooded > TREE_MARGIN * summed else "epidemic"

@@ -45,7 +45,9 @@ class GossipGrid:
         self, grid: Grid, relay: Relay, settings: GossipSettings, initial: ArrayRecord, *, shows_models: bool
     ) -> None:
         self.relay = relay
-        self._grid, self._settings, self._shows_models = grid, settings, shows_models
+        self._grid = grid
+        self._settings = settings
+        self._shows_models = shows_models
         self._known = _list_contents(initial)  # the last model that the strategy and the relay agreed on
         self._updates: dict[int, _Update] = {}  # of the round that has not been posted
         self._training: set[int] = set()  # the nodes of that round
@@ -69,7 +71,8 @@ class GossipGrid:
 
     def push_messages(self, messages: Iterable[Message]) -> list[str]:
         """Send messages as `send_and_receive` does, and return their ids for `pull_messages`."""
-        messages, tasks = list(messages), dict[int, _Task]()
+        messages = list(messages)
+        tasks: dict[int, _Task] = {}
         for kind, group in self._group_by_type(messages).items():
             if kind:
                 tasks.update(zip(map(id, group), self._address(group), strict=True))
@@ -106,7 +109,9 @@ class GossipGrid:
         If the strategy changed a reply's arrays or example count, queue none and return False, so that it aggregates
         the models itself. Without ``shows_models``, that raises GossipError.
         """
-        updates, self._updates, self._training = self._updates, {}, set()
+        updates = self._updates
+        self._updates = {}
+        self._training = set()
         self._expire_pushed()
         packets = {}
         for reply in replies:
@@ -126,7 +131,8 @@ class GossipGrid:
     def fetch_model(self) -> ArrayRecord | None:
         """Return the current model and clear `is_stale`; None if it had to come from a node and none replied."""
         if (arrays := self.relay.fetch_model()) is not None:
-            self._known, self.is_stale = _list_contents(arrays), False
+            self._known = _list_contents(arrays)
+            self.is_stale = False
         return arrays
 
     def _holds_model(self, message: Message) -> bool:
@@ -161,7 +167,8 @@ class GossipGrid:
         if action == MessageType.TRAIN:
             self._training.update(contents)
         self.relay.templates[action] = messages[0].metadata
-        addressed, sent = self.relay.address(contents, action), self.relay.take_sent()
+        addressed = self.relay.address(contents, action)
+        sent = self.relay.take_sent()
         return [_Task(message, sent[message.metadata.dst_node_id]) for message in addressed]
 
     def _convert_replies(self, tasks: Sequence[_Task], messages: Iterable[Message]) -> list[Message]:
@@ -215,7 +222,9 @@ class GossipGrid:
                 )
             self._expire_pushed()
             self.relay.replace_model(records[0])
-            self._known, self._has_warned, self.is_stale = contents, True, False
+            self._known = contents
+            self._has_warned = True
+            self.is_stale = False
 
     def _describe_update(self, packet: Packet, content: RecordDict) -> _Update:
         """Pair a packet with its reply's arrays and example count, so that `post` can detect changes to them."""

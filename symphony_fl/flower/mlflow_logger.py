@@ -76,7 +76,9 @@ class MlflowLogger:
         if find_spec("mlflow") is None:
             raise GossipError("MlflowLogger needs MLflow; run: pip install 'mlflow>=3.10,<4'")
         self.run_name = run_name
-        self._uri, self._experiment, self._accuracy_key = tracking_uri, experiment, accuracy_key
+        self._uri = tracking_uri
+        self._experiment = experiment
+        self._accuracy_key = accuracy_key
 
     def watch(self, strategy: StrategyT) -> StrategyT:
         """Log the metrics and bytes of one of Flower's own strategies, as a baseline, and return the strategy."""
@@ -98,7 +100,9 @@ class MlflowLogger:
             "runtime": "flower",
             "seed": params["seed"],
         }
-        self._started, self._round, self._has_warned = time.monotonic(), 0, False
+        self._started = time.monotonic()
+        self._round = 0
+        self._has_warned = False
         self._traffic = Traffic()
         self._accuracies: dict[str, dict[int, float]] = {}
         key = secrets.token_hex(8)
@@ -119,7 +123,8 @@ class MlflowLogger:
 
     def log_round(self, server_round: int, stage: Stage, metrics: MetricRecord, traffic: Traffic) -> None:
         """Log a stage's metrics and the bytes so far. A list becomes the metrics ``<key>/0``, ``<key>/1``, ..."""
-        self._round, self._traffic = server_round, traffic
+        self._round = server_round
+        self._traffic = traffic
         values: dict[str, float] = {}
         for key, value in _flatten_metrics(metrics):
             if len(values) == MAX_METRICS:
@@ -135,7 +140,8 @@ class MlflowLogger:
     def finish(self, failed: bool) -> None:
         """Log the summary, end the run as FAILED if `failed` or else as FINISHED, and wait for the last delivery."""
         with self._report_failure(), self._resources:
-            curve, counts = self._log_accuracy(failed), self._count_bytes()
+            curve = self._log_accuracy(failed)
+            counts = self._count_bytes()
             result = {
                 "accuracy_before": curve.get(0, math.nan),
                 "accuracy_after": curve[max(curve)] if any(curve) else math.nan,
@@ -184,7 +190,8 @@ class MlflowLogger:
 
     def _count_bytes(self) -> dict[str, float]:
         """Return the ``bytes/*`` metrics: the cumulative traffic divided by the number of nodes."""
-        names, nodes = ("sent", "received", "bootstrap", "fetched"), max(self._traffic.nodes, 1)
+        names = ("sent", "received", "bootstrap", "fetched")
+        nodes = max(self._traffic.nodes, 1)
         return {f"bytes/{name}": getattr(self._traffic, name) / nodes for name in names}
 
     def _append(self, action: str, **fields: object) -> None:

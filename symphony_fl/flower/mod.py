@@ -112,7 +112,8 @@ def extract_update(peer: GossipClient, content: RecordDict, *, needs_examples: b
     Raises GossipError if the model, a valid example count or the shared metric is missing. Without ``needs_examples``,
     a missing count gives an update of weight 0.
     """
-    key, names = peer.settings.arrayrecord_key, list(content.array_records)
+    key = peer.settings.arrayrecord_key
+    names = list(content.array_records)
     if key not in names and len(names) != 1:
         raise GossipError(
             f"the train reply must contain one ArrayRecord, or one named {key!r}; it has {names}"

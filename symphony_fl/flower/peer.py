@@ -77,7 +77,8 @@ class GossipClient:
 
         Return None if the stored state is missing or does not fit the request, so that the server resends the model.
         """
-        state, arrays = None, {}
+        state = None
+        arrays = {}
         with suppress(GossipError):  # no state, or that of another version
             state = decode_record(store, PeerState)
             arrays = {
@@ -169,7 +170,8 @@ class GossipClient:
         ``metric`` is the shared metric's value. Unsent changes go into the residual; under ``average``, the trained
         weights become the client's instead. Raises GossipError for invalid arrays or an excessive change.
         """
-        trained, round = self.format.read_record(record), self.state.merged + 1
+        trained = self.format.read_record(record)
+        round = self.state.merged + 1
         if self.settings.rule != "average":
             packet = self._seal_change(trained, round, examples, metric)
         else:
@@ -181,7 +183,8 @@ class GossipClient:
                 self._session, round, indices, offer.values[indices], trained.buffers, examples, metric
             )
             rule.record(trained.weights, indices, sent, round)
-            self._weights, self._rule_arrays = trained.weights, rule.state
+            self._weights = trained.weights
+            self._rule_arrays = rule.state
         self.state = self.state._replace(pending=(round, packet))
         return packet
 
@@ -220,15 +223,18 @@ class GossipClient:
 
     def seal_empty(self) -> Packet:
         """Sign an update without examples, which has no weight in its round."""
-        round, selection = self.state.merged + 1, self._session.selection
+        round = self.state.merged + 1
+        selection = self._session.selection
         indices = selection.select(self._weights, round)[: selection.count(round) or 1]
-        values, buffers = np.zeros(indices.size, np.float32), bytes(self.format.buffer_bytes)
+        values = np.zeros(indices.size, np.float32)
+        buffers = bytes(self.format.buffer_bytes)
         return self._seal_packet(self._session, round, indices, values, buffers, 0.0, None)[0]
 
     def preview_update(self, packet: Packet, round: int) -> Model:
         """Return the model that one update alone would lead to. Raises Refusal and GossipError."""
         update, buffers = self.open_update(packet, round)
-        weights, indices = self._weights.copy(), expand_indices(update.indices, self._weights.size)
+        weights = self._weights.copy()
+        indices = expand_indices(update.indices, self._weights.size)
         if self.settings.rule == "average":
             weights[indices] = update.values
         else:
@@ -240,8 +246,12 @@ class GossipClient:
 
         Invalid packets are skipped and counted in `rejected`. Return None if no examples remain.
         """
-        round, wide, seen = self.state.merged + 1, widen_session(self._session), set[tuple[str, int]]()
-        updates, buffers, weights = [], [], []
+        round = self.state.merged + 1
+        wide = widen_session(self._session)
+        seen: set[tuple[str, int]] = set()
+        updates = []
+        buffers = []
+        weights = []
         for session, packets in ((self._session, inputs.updates), (wide, inputs.sums)):
             for packet in packets:
                 try:
@@ -303,7 +313,8 @@ class GossipClient:
 
     def _build_rule(self) -> Rule:
         """Create the merge rule: `Average` with its stored state, or a fresh `Epidemic` for the other two rules."""
-        size, settings = self.format.layout.size, self.settings
+        size = self.format.layout.size
+        settings = self.settings
         step = settings.step_size or 1.0
         if settings.rule != "average":  # the updates arrive weighted, so the combiner only sums them
             return Epidemic(size, 0, MeanOfAgents(size, 1), step, decay=settings.residual_decay)
@@ -317,8 +328,10 @@ class GossipClient:
 
         Invalid ones, and those whose (sender, round) is in ``seen``, are counted in `rejected`.
         """
-        rule, reports = self._build_rule(), list(self.state.reports)
-        received, all_buffers = [], []
+        rule = self._build_rule()
+        reports = list(self.state.reports)
+        received = []
+        all_buffers = []
         for sender, (_, round, weight, packet) in enumerate(deliveries):
             if packet is None:
                 if self.settings.rule == "tree":

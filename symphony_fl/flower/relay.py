@@ -40,7 +40,8 @@ from symphony_fl.refusals import Refusal
 logger = getLogger("flwr")
 
 # Where a model would skip the topology's delays, it replaces a mailbox only beyond both bounds.
-BACKLOG_MODELS, BACKLOG_ROUNDS = 4, 4
+BACKLOG_MODELS = 4
+BACKLOG_ROUNDS = 4
 MISSING_MOD = "create the client with ClientApp(mods=[gossip_mod()])"
 
 
@@ -86,8 +87,11 @@ class Relay:
         self.traffic = Traffic()
         self.num_rounds = num_rounds
         self.has_updates = False
-        self._grid, self._timeout, self._get_topology = grid, timeout, get_topology
-        self._settings, self._format = settings, model_format
+        self._grid = grid
+        self._timeout = timeout
+        self._get_topology = get_topology
+        self._settings = settings
+        self._format = model_format
         self._setup = Setup(secrets.token_bytes(16), settings.model_dump_json(), model_format.specs)
         session = settings.build_session(self._setup.run, model_format.layout)
         self._max_reply = max(session.max_bytes + 2 * model_format.buffer_bytes, model_format.nbytes) + 8192
@@ -123,7 +127,8 @@ class Relay:
 
     def take_sent(self) -> dict[int, Sent]:
         """Return and forget the requests of the last `address` by node, for a later `collect`."""
-        sent, self._sent = self._sent, {}
+        sent = self._sent
+        self._sent = {}
         return sent
 
     def collect(
@@ -141,7 +146,10 @@ class Relay:
         that there are other replies. ``sent`` names other requests than the last, from `take_sent`.
         """
         sent = self.take_sent() if sent is None else dict(sent)
-        answers, lost, errors, action = {}, {}, [], ""
+        answers = {}
+        lost = {}
+        errors = []
+        action = ""
         for message in replies:
             node = message.metadata.src_node_id
             if node not in sent:
@@ -160,7 +168,8 @@ class Relay:
                 lost[node] = content
             else:
                 mailbox.acknowledge(self._round)
-                self._mailboxes[node], self._partitions[node] = mailbox, reply.partition
+                self._mailboxes[node] = mailbox
+                self._partitions[node] = reply.partition
                 records = {name: record for name, record in message.content.items() if name != KEY}
                 answers[node] = Answer(reply, RecordDict(records))
         for node in sent:
@@ -242,7 +251,8 @@ class Relay:
             for relay, group in groups.items()
         }
         answers = self._exchange({node: RecordDict() for node in self._inputs}, "sum", retry=False)
-        self._inputs, sums = {}, {}
+        self._inputs = {}
+        sums = {}
         for relay, group in groups.items():
             packet = answers[nodes[relay]].reply.packet if nodes[relay] in answers else None
             claimable = sum(one.packet.examples for one in group.values()) * (1 + 1e-9)
@@ -323,9 +333,11 @@ class Relay:
         """
         key = self._settings.arrayrecord_key
         records = RecordDict({name: record for name, record in content.items() if name != key})
-        mailbox, setup = self._mailboxes.get(node), None
+        mailbox = self._mailboxes.get(node)
+        setup = None
         if mailbox is None:
-            mailbox, setup = Mailbox(self._snapshot.round, [], secrets.token_bytes(8)), self._setup
+            mailbox = Mailbox(self._snapshot.round, [], secrets.token_bytes(8))
+            setup = self._setup
             records[key] = self._snapshot.record
             if node in self._superseded:
                 self.traffic.received += self._snapshot.record.count_bytes()

@@ -61,7 +61,9 @@ class Replica:
     """
 
     def __init__(self, terms: RunTerms, run: bytes, key: bytes, initial: bytes, scratch: Scratch) -> None:
-        self.terms, self.format, self._scratch = terms, ModelFormat(terms.arrays), scratch
+        self.terms = terms
+        self.format = ModelFormat(terms.arrays)
+        self._scratch = scratch
         self.initial, self._initial_buffers = scratch.store(initial), self.format.read_bytes(initial).buffers
         self.window = max(MIN_WINDOW, terms.settings.window)
         self.stored: dict[str, Blob] = {}
@@ -121,11 +123,10 @@ class Replica:
 
     def build_client(self, round: int) -> GossipClient:
         """Return a client with the shared model of the rounds before `round`, ready to sign an update for `round`."""
-        rounds, total = self._group_rounds(round - 1), self._compute_total(round - 1)
-        weights, step = (
-            read_vector(self.initial, "<f4", total.size),
-            UNIT * (self.terms.settings.step_size or 1.0),
-        )
+        rounds = self._group_rounds(round - 1)
+        total = self._compute_total(round - 1)
+        weights = read_vector(self.initial, "<f4", total.size)
+        step = UNIT * (self.terms.settings.step_size or 1.0)
         for start in range(0, total.size, _CHUNK):
             weights[start : start + _CHUNK] += total[start : start + _CHUNK] * step  # added in float64
         del total
@@ -184,7 +185,8 @@ class Replica:
 
     def _group_rounds(self, last: int) -> Rounds:
         """Return the updates up to round `last`, sorted by author, without those that conflict or have no examples."""
-        blobs, rounds = parse_updates(self.stored), defaultdict(list)
+        blobs = parse_updates(self.stored)
+        rounds = defaultdict(list)
         for blob in select_unambiguous(blobs):
             if blob.round <= last and blob not in self._weightless:
                 rounds[blob.round].append(blobs[blob])
@@ -192,7 +194,8 @@ class Replica:
 
     def _compute_total(self, last: int) -> np.ndarray:
         """Return the fixed-point sum of the rounds up to `last`, int64 [P], starting from the closest cached sum."""
-        rounds, size = self._group_rounds(last), self.format.layout.size
+        rounds = self._group_rounds(last)
+        size = self.format.layout.size
 
         def list_changed(cached: _Sum) -> list[int]:
             return [

@@ -20,7 +20,8 @@ class _FileBlob:
     """Immutable bytes in a file, which is deleted with the object. Thread-safe."""
 
     def __init__(self, path: Path, data: memoryview) -> None:
-        self.path, self._size = path, data.nbytes
+        self.path = path
+        self._size = data.nbytes
         weakref.finalize(self, path.unlink, missing_ok=True)
         path.write_bytes(data)
 

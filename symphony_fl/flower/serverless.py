@@ -121,11 +121,17 @@ class Peer:
         if not (timeout > 0 and 2 <= peer_timeout <= 3600):
             raise GossipError("timeout must be above 0, and peer_timeout from 2 to 3600 seconds")
         _check_addresses(listen, announce)
-        self.node_config, self.run_config = dict(node_config or {}), dict(run_config or {})
+        self.node_config = dict(node_config or {})
+        self.run_config = dict(run_config or {})
         self.directory = None if directory is None else Path(directory).expanduser().resolve()
-        self.invitation, self.traffic = "", Traffic(nodes=1)
-        self._app, self._listen, self._announce, self._logger = app, listen, announce, logger
-        self.timeout, self._peer_timeout = timeout, peer_timeout
+        self.invitation = ""
+        self.traffic = Traffic(nodes=1)
+        self._app = app
+        self._listen = listen
+        self._announce = announce
+        self._logger = logger
+        self.timeout = timeout
+        self._peer_timeout = peer_timeout
         self._on_invitation = on_invitation or (lambda text: print(f"Invitation: {text}", flush=True))
 
     def start(
@@ -261,7 +267,9 @@ class Peer:
         not belong to the run.
         """
         manifest = open_manifest(assignment.manifest, invitation.run, assignment.operator)
-        terms, did, initial = RunTerms.decode(manifest.settings), _derive_did(key), directory.read("initial")
+        terms = RunTerms.decode(manifest.settings)
+        did = _derive_did(key)
+        initial = directory.read("initial")
         if hash_blob(initial) != manifest.start:
             raise directory.build_error("initial")
         replica = Replica(terms, invitation.run, key, initial, directory.scratch)
@@ -271,7 +279,8 @@ class Peer:
 
         def report(round: int, stage: Stage, metrics: MetricRecord) -> None:
             """Update `traffic`, and send a stage's metrics to the log and to `logger`, if there is one."""
-            self.traffic.sent, self.traffic.received = network.sent, network.received
+            self.traffic.sent = network.sent
+            self.traffic.received = network.received
             _log.info("Round %d of %d, %s: %s", round, terms.num_rounds, stage, dict(metrics))
             if logger is not None:
                 logger.log_round(round, stage, metrics, self.traffic)
@@ -281,14 +290,10 @@ class Peer:
         context = Context(
             1, agent_id + 2, self.node_config, RecordDict(), run_config
         )  # node 1 is Flower's server
-        timing, app = (
-            Timing(self.timeout, self._peer_timeout, replica.window),
-            LocalApp(self._app, context, evaluate_fn, report),
-        )
-        loop, wakeup = (
-            PeerLoop(agent_id, key, invitation.run, replica, directory, assignment, timing, app),
-            threading.Event(),
-        )
+        timing = Timing(self.timeout, self._peer_timeout, replica.window)
+        app = LocalApp(self._app, context, evaluate_fn, report)
+        loop = PeerLoop(agent_id, key, invitation.run, replica, directory, assignment, timing, app)
+        wakeup = threading.Event()
         if agent_id not in loop.replicator.roster or replica.keys[agent_id] != did:
             raise directory.build_error("key")
         with ExitStack() as stack:
@@ -304,13 +309,15 @@ class Peer:
             self._publish_invitation(loop, endpoint, invitation)
             self._on_invitation(self.invitation)
             self._drive(loop, network, wakeup, lambda: self._publish_invitation(loop, endpoint, invitation))
-        self.traffic.sent, self.traffic.received = network.sent, network.received
+        self.traffic.sent = network.sent
+        self.traffic.received = network.received
         _log.info("Bytes of this peer: %s", self.traffic)
         train, evaluate, server = (
             {round: MetricRecord(metrics) for round, metrics in loop.progress.metrics.get(stage, {}).items()}
             for stage in ("train", "evaluate", "server")
         )
-        arrays, summary = replica.build_arrays(terms.num_rounds), loop.summary
+        arrays = replica.build_arrays(terms.num_rounds)
+        summary = loop.summary
         return PeerResult(arrays, train, evaluate, server, agent_id, summary.members, summary.warnings)
 
     def _drive(
@@ -328,7 +335,8 @@ class Peer:
             network.flush()
             refresh()
             with loop.lock:
-                now, peers = time.monotonic(), network.describe_peers().values()
+                now = time.monotonic()
+                peers = network.describe_peers().values()
             alive = sum(peer.alive for peer in peers)
             contact = now if alive else contact
             if loop.is_newcomer and now - contact > 4 * loop.options.peer_timeout:
@@ -359,7 +367,8 @@ class Peer:
     def _publish_invitation(self, loop: PeerLoop, endpoint: Endpoint, invitation: Invitation) -> None:
         """Update `invitation` and its file with this and the live peers' addresses, so that it outlives the founder."""
         with loop.lock:
-            roster, book = loop.replicator.roster, loop.assignment.addresses
+            roster = loop.replicator.roster
+            book = loop.assignment.addresses
             alive = [
                 agent_id for agent_id in sorted(loop.replicator.list_alive(loop.clock())) if agent_id in book
             ]
@@ -375,7 +384,8 @@ class Peer:
 
 def _merge_addresses(loop: PeerLoop, invitation: Invitation) -> dict[int, tuple[str, ...]]:
     """Return the members' addresses in an invitation, mixed with the stored ones, since either may be outdated."""
-    listed, stored = dict(invitation.sponsors), loop.assignment.addresses
+    listed = dict(invitation.sponsors)
+    stored = loop.assignment.addresses
     return {
         member: tuple(dict.fromkeys([*listed[did][: MAX_ADDRESSES // 2], *stored.get(member, ())]))[
             :MAX_ADDRESSES
@@ -393,7 +403,8 @@ def _found_run(
     `key` is this peer's raw Ed25519 private key, and `operator_key` the operator's, which signs the manifest.
     """
     model = ModelFormat(terms.arrays).read_record(arrays)
-    initial, run = model.weights.astype("<f4").tobytes() + model.buffers, hash_run(name, terms.encode())
+    initial = model.weights.astype("<f4").tobytes() + model.buffers
+    run = hash_run(name, terms.encode())
     directory.write("initial", initial)
     directory.write("run", run)
     manifest = seal_manifest(

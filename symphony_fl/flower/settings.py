@@ -19,7 +19,8 @@ from symphony_fl.exchange.selection.selection import Dense, build_selection
 from symphony_fl.flower.errors import GossipError
 
 SMALL_MODEL = 1024  # weights up to which compression saves little compared with the headers
-DENSITY, TREE_DENSITY = 0.05, 0.5
+DENSITY = 0.05
+TREE_DENSITY = 0.5
 
 
 @dataclass(frozen=True)
@@ -80,8 +81,16 @@ class GossipSettings(BaseModel):
             raise GossipError(f"density={self.density} contradicts selection='dense'; remove one of them")
         is_dense = self.selection == "dense" or (self.selection is None and (averages or size <= SMALL_MODEL))
         sums = self.rule == "tree"
-        density = self.density or (1.0 if is_dense else TREE_DENSITY if sums else DENSITY)
-        selection = self.selection or ("dense" if density == 1 else "cyclic" if averages or sums else "topk")
+        sparse_density = TREE_DENSITY if sums else DENSITY
+        density = self.density or (1.0 if is_dense else sparse_density)
+        if self.selection:
+            selection = self.selection
+        elif density == 1:
+            selection = "dense"
+        elif averages or sums:
+            selection = "cyclic"
+        else:
+            selection = "topk"
         codec = self.codec or ("float32" if density == 1 or averages else "sign")
         step = 1.0
         if sums:

@@ -155,7 +155,8 @@ class GossipStrategy(FedAvg):
         self.traffic = Traffic()
         self.buffers = [buffers] if isinstance(buffers, str) else list(buffers)
         self.logger = logger
-        self.fetch_every, self.proximal_mu = fetch_every, proximal_mu
+        self.fetch_every = fetch_every
+        self.proximal_mu = proximal_mu
         arguments = {"rule": rule, "selection": selection, "density": density, "codec": codec}
         steps = {"step_size": step_size, "residual_decay": residual_decay}
         self._given = {name for name, value in (arguments | steps).items() if value is not None}
@@ -220,7 +221,8 @@ class GossipStrategy(FedAvg):
         The model is None unless it has changed and is due by ``fetch_every`` or in the last round. If a subclass
         changed the replies' models or example counts, FedAvg aggregates them instead.
         """
-        gossip, arrays = self._get_grid(), None
+        gossip = self._get_grid()
+        arrays = None
         valid = self._select_complete([reply for reply in replies if not reply.has_error()])
         if not gossip.post(valid):  # a subclass changed their models or weights
             arrays, metrics = super().aggregate_train(server_round, valid)
@@ -245,7 +247,9 @@ class GossipStrategy(FedAvg):
 
         Raises GossipError if that leaves none before the run's first update.
         """
-        key, complete, problem = self.settings.weighted_by_key, [], ""
+        key = self.settings.weighted_by_key
+        complete = []
+        problem = ""
         for reply in replies:
             metrics = [name for record in reply.content.metric_records.values() for name in record]
             if reply.content.array_records and key in metrics:
@@ -348,9 +352,12 @@ class GossipStrategy(FedAvg):
         if not replies:
             return None
         _log.info("aggregate_%s: Received %d results", stage, len(replies))
-        key, total, names = self.settings.weighted_by_key, 0.0, set()
+        key = self.settings.weighted_by_key
+        total = 0.0
+        names = set()
         for reply in replies:
-            node, records = reply.metadata.src_node_id, list(reply.content.metric_records.values())
+            node = reply.metadata.src_node_id
+            records = list(reply.content.metric_records.values())
             if len(records) != 1 or not isinstance(weight := records[0].get(key), int | float):
                 raise GossipError(
                     f"node {node}: the {stage} reply needs one MetricRecord with the number {key!r}"

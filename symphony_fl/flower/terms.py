@@ -53,7 +53,8 @@ class Sampling(BaseModel):
 
     def sample(self, members: Sequence[int], stage: str, seed: int, round: int) -> list[int]:
         """Return as many `members` as FedAvg samples for "train" or "evaluate", the same ones on every peer."""
-        fraction, least = getattr(self, f"fraction_{stage}"), getattr(self, f"min_{stage}_nodes")
+        fraction = getattr(self, f"fraction_{stage}")
+        least = getattr(self, f"min_{stage}_nodes")
         order = sorted(members, key=lambda n: hashlib.sha256(f"{seed}/{stage}/{round}/{n}".encode()).digest())
         return order[: max(int(len(members) * fraction), least, 1)]
 

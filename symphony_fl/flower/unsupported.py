@@ -38,7 +38,8 @@ def check_mod_order() -> None:
 
     Flower does not show a mod its position, so the call stack is read, up to the ClientApp.
     """
-    callers, is_in_app = [], False
+    callers = []
+    is_in_app = False
     for frame, _ in traceback.walk_stack(inspect.currentframe()):
         module = frame.f_globals.get("__name__", "")
         is_flower = module.startswith("flwr.")

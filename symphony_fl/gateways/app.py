@@ -70,11 +70,15 @@ def parts_of(
     network: LocalNetwork | DeviceNetwork
     if on_device:
         network = DeviceNetwork(folder)
-        panels, send = None, network.send_feedback
+        panels = None
+        send = network.send_feedback
     else:
         network = LocalNetwork(FinishedRun(folder, under_way=True), quote_documents=quote_documents)
-        panels, send = Panels(network) if panel else None, None
-    run, home, orchestrator = network.run, network.home, build_orchestrator(network, reader, planner)
+        panels = Panels(network) if panel else None
+        send = None
+    run = network.run
+    home = network.home
+    orchestrator = build_orchestrator(network, reader, planner)
     store = RequestStore(store_url or f"sqlite:///{home / STORE_FILE}")
     roles = LedgerRoles(home)
     key = open_key_file(home / KEY_FILE).private_key

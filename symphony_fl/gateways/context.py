@@ -20,7 +20,9 @@ from symphony_fl.gateways.store import RequestStore
 from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.society.beacons.rate_limit import RateLimit
 
-RATE, BURST, MOST_CALLERS = 50.0, 200.0, 4096  # requests per second of one agent
+RATE = 50.0  # requests per second of one agent
+BURST = 200.0
+MOST_CALLERS = 4096
 
 
 @dataclass(frozen=True)

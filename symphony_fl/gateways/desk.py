@@ -43,8 +43,10 @@ from symphony_fl.requests.task_graph import TaskGraph
 from symphony_fl.serving.device_network import DeviceNetwork
 from symphony_fl.serving.local_network import LocalNetwork
 
-MOST_OPEN, MOST_OPEN_EACH = 256, 64  # open requests: in total, and per author
-AT_ONCE, AT_ONCE_EACH = 16, 8  # of these, running concurrently; agents answer them in batches
+MOST_OPEN = 256  # open requests in total
+MOST_OPEN_EACH = 64  # per author
+AT_ONCE = 16  # open requests that run concurrently; agents answer them in batches
+AT_ONCE_EACH = 8  # per author
 READING = 4  # requests parsed concurrently
 LOOK = 0.2  # seconds between polls of a followed request
 RETRY = 5.0  # seconds before retrying a failed write of an answer
@@ -225,7 +227,8 @@ class Desk:
             current = await run_in_threadpool(self.store.get, entry.id)
             yield current or entry
             return
-        previous, ended = self.seen(entry), False
+        previous = self.seen(entry)
+        ended = False
         yield previous
         while not ended:
             await asyncio.wait([task], timeout=LOOK)

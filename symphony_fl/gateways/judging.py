@@ -226,7 +226,8 @@ class Judging:
         With `send`, it goes to the agent's device first; fail with 503 if that does not store it.
         """
         provenance = Provenance(judge, role, int(time.time()), domain)
-        records, home = [Record(content, provenance) for content in contents], self._homes[answer.agent]
+        records = [Record(content, provenance) for content in contents]
+        home = self._homes[answer.agent]
         if self._send is not None:
             try:
                 self._send(answer.agent, bytes.fromhex(answer.id), records)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import logging
 
-MOST, SECONDS = 10, 60.0  # records per kind and time window
+MOST = 10  # records per kind and time window
+SECONDS = 60.0  # of that window
 MOST_KINDS = 1000  # kinds tracked at once
 
 
@@ -28,7 +29,8 @@ class Seldom(logging.Filter):
         kind = record.name, str(record.msg)
         since, count = self._passed.get(kind, (record.created, 0))
         if record.created > since + SECONDS:
-            since, count = record.created, 0
+            since = record.created
+            count = 0
         if len(self._passed) >= MOST_KINDS:
             self._passed.clear()
         self._passed[kind] = since, count + 1

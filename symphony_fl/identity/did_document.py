@@ -37,7 +37,8 @@ def did_document(did: str, services: Iterable[Sequence[str]] = ()) -> dict[str, 
     """
     public_key = public_key_from_did(did)
     agreement = agreement_public_key(public_key).public_bytes(Encoding.Raw, PublicFormat.Raw)
-    signing, encrypting = did.removeprefix("did:key:"), multibase(_X25519_PREFIX + agreement)
+    signing = did.removeprefix("did:key:")
+    encrypting = multibase(_X25519_PREFIX + agreement)
     document: dict[str, Any] = {
         "@context": _CONTEXT,
         "id": did,

@@ -41,7 +41,9 @@ from symphony_fl.refusals import Refusal
 from symphony_fl.storage.folders import read_file, secret_file, write_atomically
 from symphony_fl.storage.versions import LEGACY_STATE_VERSION, add_version, check_version, read_state_version
 
-KEY_FILE, RECORD_FILE, PINS_FILE = "key", "identity.json", "peers.json"
+KEY_FILE = "key"
+RECORD_FILE = "identity.json"
+PINS_FILE = "peers.json"
 MAGIC = b"SFLKEY1\n"
 CHECKSUM_BYTES = 32
 STATE = ("state*", "homes/*/state*")  # glob patterns of the state committed under a key
@@ -185,7 +187,8 @@ def read_record(folder: Path) -> Record:
     try:
         values = json.loads(read_file(path))
         check_version(values, path, error=KeyFileError)
-        did, pins = values["did"], values["pins"]
+        did = values["did"]
+        pins = values["pins"]
         if not isinstance(did, str) or type(pins) is not bool:
             raise ValueError("did must be a string and pins must be a boolean")
     except (OSError, ValueError, KeyError, TypeError, RecursionError) as error:
@@ -216,7 +219,8 @@ def _parse_key_file(path: Path, data: bytes) -> KeyFile:
     """
     remedy = "restore it from a backup; it cannot be repaired"
     start, end = (len(MAGIC), len(data) - CHECKSUM_BYTES) if data.startswith(MAGIC) else (0, len(data))
-    private_key, rotations = data[start : start + KEY_BYTES], data[start + KEY_BYTES : end]
+    private_key = data[start : start + KEY_BYTES]
+    rotations = data[start + KEY_BYTES : end]
     if end - start < KEY_BYTES or len(rotations) % ROTATION_BYTES:
         raise KeyFileError(
             f"{path}: has {len(data)} bytes; expected a {KEY_BYTES}-byte key and {ROTATION_BYTES} bytes per "

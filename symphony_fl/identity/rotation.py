@@ -80,7 +80,8 @@ def follow(did: str, rotations: Sequence[Rotation], counter: int = 0) -> list[Ro
         if not signed:
             raise BadRotation(f"{did} did not sign the key rotation to {onward[0].new}")
         chain.append(min(signed, key=lambda item: item.counter))
-        did, counter = chain[-1].new, chain[-1].counter
+        did = chain[-1].new
+        counter = chain[-1].counter
     return chain
 
 
@@ -95,13 +96,16 @@ def earlier_keys(did: str, rotations: Sequence[Rotation]) -> list[str]:
             return predecessors[::-1]
         last = max(signed, key=lambda item: item.counter)
         predecessors.append(last.old)
-        did, counter = last.old, last.counter
+        did = last.old
+        counter = last.counter
 
 
 def _parse_rotation(data: bytes) -> Rotation:
     """Parse one rotation's counter and keys, without verifying its signatures."""
-    start, middle = _COUNTER_BYTES, _COUNTER_BYTES + KEY_BYTES
-    old, new = did_from_public_key(data[start:middle]), did_from_public_key(data[middle:_BODY_BYTES])
+    start = _COUNTER_BYTES
+    middle = _COUNTER_BYTES + KEY_BYTES
+    old = did_from_public_key(data[start:middle])
+    new = did_from_public_key(data[middle:_BODY_BYTES])
     return Rotation(int.from_bytes(data[:start], "big"), old, new, data)
 
 
@@ -109,7 +113,8 @@ def _is_signed(rotation: Rotation) -> bool:
     """Return whether a rotation has a valid counter and is signed by both keys."""
     if not 1 <= rotation.counter <= MAX_ROTATIONS:
         return False
-    body, signatures = rotation.data[:_BODY_BYTES], rotation.data[_BODY_BYTES:]
+    body = rotation.data[:_BODY_BYTES]
+    signatures = rotation.data[_BODY_BYTES:]
     keys = (body[_COUNTER_BYTES : _COUNTER_BYTES + KEY_BYTES], body[_COUNTER_BYTES + KEY_BYTES :])
     for key, signature in zip(
         keys, (signatures[:SIGNATURE_BYTES], signatures[SIGNATURE_BYTES:]), strict=True

@@ -70,7 +70,9 @@ class ChatEndpoint:
             if url.scheme != "https" and not self._is_loopback:
                 raise EndpointError(f"{key_variable} is sent only over https or to loopback")
             self._headers["Authorization"] = f"Bearer {key}"
-        self._key, self._extra_tokens, self._has_warned = key, 0, False
+        self._key = key
+        self._extra_tokens = 0
+        self._has_warned = False
         self._rejected: set[str] = set()
 
     def complete(self, request: Mapping[str, Any], timeout: float = TIMEOUT) -> str:
@@ -154,7 +156,8 @@ def _read_completion(data: bytes) -> tuple[str, bool, bool]:
     with suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):
         response = json.loads(data)
         choice = response["choices"][0]
-        message, is_cut = choice["message"], choice.get("finish_reason") == "length"
+        message = choice["message"]
+        is_cut = choice.get("finish_reason") == "length"
         text = (message.get("content") or "") if is_cut else message["content"]
         if isinstance(text, str):
             details = (is_cut and (response.get("usage") or {}).get("completion_tokens_details")) or {}

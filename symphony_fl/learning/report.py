@@ -130,7 +130,8 @@ class Meter:
     @contextmanager
     def clock(self, phase: str) -> Iterator[None]:
         """Add the block's wall-clock and CPU seconds to one of `PHASES`, unless the block raises."""
-        start, cpu = time.perf_counter(), time.process_time()
+        start = time.perf_counter()
+        cpu = time.process_time()
         yield
         self.seconds[phase] += time.perf_counter() - start
         self.cpu_seconds[phase] += time.process_time() - cpu

@@ -30,4 +30,5 @@ class PromptTooLong(Unusable):
 
 
 # The released names, which `symphony_fl.refusals` uses for other errors.
-NotFinite, TooLong = StepNotFinite, PromptTooLong
+NotFinite = StepNotFinite
+TooLong = PromptTooLong

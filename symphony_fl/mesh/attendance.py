@@ -44,7 +44,9 @@ class Attendance(BaseModel):
 
     def restart(self, round: int) -> None:
         """Count only the rounds after `round`."""
-        self.unknown, self.folded, self.members = round, round, {}
+        self.unknown = round
+        self.folded = round
+        self.members = {}
 
     def count(
         self, members: Iterable[int], stamps: Stamps, schedule: Schedule, last: int, due: int

@@ -15,7 +15,7 @@ import contextlib
 import gc
 import re
 import socket
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from functools import partial
 from logging import getLogger
 from pathlib import Path
@@ -35,7 +35,8 @@ from symphony_fl.storage.folders import write_atomically
 ALPN = b"symphony-fl/delivery/1"
 CHALLENGE = b"symphony-fl/challenge/1"  # the protocol of challenges, which are answered immediately
 JOIN = b"symphony-fl/join/1"  # the protocol of `joining.py`, the only one open to strangers
-JOIN_REQUEST_BYTES, JOIN_REPLY_BYTES = 1024, 4 << 20
+JOIN_REQUEST_BYTES = 1024
+JOIN_REPLY_BYTES = 4 << 20
 PORT_MAPPING_NOTICE = (
     "iroh asks the router to forward its UDP port (UPnP, PCP, NAT-PMP); "
     "to prevent that, turn these off in the router"
@@ -48,9 +49,13 @@ CONNECT_SECONDS = 3.0
 STEP_SECONDS = 5.0  # timeout for binding, a handshake, reading a header, or closing
 SLOWEST = 64 << 10  # minimum delivery rate in bytes per second, after STEP_SECONDS
 CHUNK = 1 << 20
-QUESTION_BYTES, ANSWER_BYTES = 64, 64  # size limits of a challenge
+QUESTION_BYTES = 64  # size limit of a challenge
+ANSWER_BYTES = 64  # size limit of its answer
 WINDOW = 8 << 20  # bytes a neighbour may send before they are read
-UNREACHABLE, NO_ADDRESS, TIMED_OUT, BROKEN = "unreachable", "no_address", "timed_out", "broken"
+UNREACHABLE = "unreachable"
+NO_ADDRESS = "no_address"
+TIMED_OUT = "timed_out"
+BROKEN = "broken"
 _REFUSAL = re.compile(r"closed by peer: ([a-z_]{1,40}) ")
 _NAMES = {refusal.name for refusal in refusal_order.DIRECT_MESSAGE_REFUSALS}
 
@@ -304,7 +309,13 @@ class Endpoint:
         connection.set_max_concurrent_bi_streams(1)
         connection.set_receive_window(WINDOW)
         links = {SOCIETY: self.links, REPLICATION: self.replication}.get(connection.alpn())
-        take = self._admit if connection.alpn() == JOIN else self._deliver if links is None else links.accept
+        take: Callable[[Any, str], Awaitable[None]]
+        if connection.alpn() == JOIN:
+            take = self._admit
+        elif links is None:
+            take = self._deliver
+        else:
+            take = links.accept
         try:
             await take(connection, did_from_public_key(connection.remote_id().to_bytes()))
         except Refusal as error:
@@ -411,7 +422,12 @@ class Endpoint:
         iroh opens all interfaces of an address family that has no address, so a loopback `bind` names both families.
         Raises EndpointError on failure.
         """
-        other = "[::1]:0" if bind.startswith("127.") else "127.0.0.1:0" if bind.startswith("[::1]") else ""
+        if bind.startswith("127."):
+            other = "[::1]:0"
+        elif bind.startswith("[::1]"):
+            other = "127.0.0.1:0"
+        else:
+            other = ""
         try:
             try:
                 return await self._build(key, [bind, other]).bind()
@@ -426,7 +442,8 @@ class Endpoint:
 
     def _build(self, key: bytes, addresses: list[str]) -> Any:
         """Return an unbound iroh endpoint builder with this key, all protocols and the non-empty bind `addresses`."""
-        builder, modes = self._iroh.EndpointBuilder(), self._iroh.RelayMode
+        builder = self._iroh.EndpointBuilder()
+        modes = self._iroh.RelayMode
         builder.apply_minimal()
         builder.relay_mode(modes.custom_from_urls([self.relay]) if self.relay else modes.disabled())
         builder.secret_key(key)

@@ -73,7 +73,8 @@ class Invitation(NamedTuple):
         return seal_claim(self.secret, self.run, self.grant, did)
 
 
-_MANIFEST, _INVITATION = TypeAdapter(Manifest), TypeAdapter(Invitation)
+_MANIFEST = TypeAdapter(Manifest)
+_INVITATION = TypeAdapter(Invitation)
 
 
 def seal_manifest(operator_key: bytes, run: bytes, manifest: Manifest) -> bytes:
@@ -120,7 +121,8 @@ def parse_invitation(text: str) -> Invitation:
         if not text.startswith(PREFIX) or len(text) > MAX_TEXT:
             raise ValueError
         data = base64.urlsafe_b64decode(text.removeprefix(PREFIX) + "==")
-        body, checksum = data[:-_CHECKSUM_BYTES], data[-_CHECKSUM_BYTES:]
+        body = data[:-_CHECKSUM_BYTES]
+        checksum = data[-_CHECKSUM_BYTES:]
         if hash_blob(body)[:_CHECKSUM_BYTES] != checksum:
             raise ValueError
         invitation = _INVITATION.validate_python(unpack(body, "invitation", _VERSION)[1:])

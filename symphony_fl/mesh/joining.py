@@ -73,7 +73,8 @@ class Welcome(NamedTuple):
 
 Action = Literal["manifest", "start", "join"]
 _REQUEST: TypeAdapter[tuple[int, Action, bytes, int]] = TypeAdapter(tuple[int, Action, StrictBytes, Count])
-_WELCOME, _BYTES = TypeAdapter(Welcome), TypeAdapter(StrictBytes)
+_WELCOME = TypeAdapter(Welcome)
+_BYTES = TypeAdapter(StrictBytes)
 
 
 def answer_joiner(loop: RoundLoop[Any], addresses: list[str], did: str, request: bytes) -> bytes:
@@ -134,7 +135,9 @@ class Joiner:
     """
 
     def __init__(self, endpoint: Endpoint, invitation: Invitation, did: str) -> None:
-        self._endpoint, self._invitation, self._did = endpoint, invitation, did
+        self._endpoint = endpoint
+        self._invitation = invitation
+        self._did = did
         self._sponsors = list(invitation.sponsors)
         self._manifest = b""
 
@@ -180,7 +183,8 @@ class Joiner:
         The join is repeated at the other listed members, and their records and addresses are merged. Call
         `fetch_manifest` first. `now` is Unix time. Raises JoinError.
         """
-        run, operator = self._invitation.run, self._invitation.operator
+        run = self._invitation.run
+        operator = self._invitation.operator
         agent_id = open_claim(self._invitation.claim(self._did), run, operator).number
 
         def read(fields: object) -> tuple[Assignment, Welcome, int]:
@@ -222,7 +226,8 @@ class Joiner:
         for "join", and the labels for "accept".
         If all fail, raises InvitationRejectedError if any rejected the invitation, else JoinError.
         """
-        request, rejection = pack([VERSION, action, self._invitation.claim(self._did), argument]), ""
+        request = pack([VERSION, action, self._invitation.claim(self._did), argument])
+        rejection = ""
         for sponsor in list(self._sponsors):
             reply = self._endpoint.call(Destination(sponsor[0], tuple(sponsor[1]), request))
             try:

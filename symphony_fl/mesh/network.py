@@ -51,7 +51,8 @@ class DirectNetwork:
         self._redialled: dict[int, float] = {}
         self._introduce_at: dict[int, float] = {}
         self._block_removed()
-        endpoint.replication.handler, endpoint.sponsor = self, self._answer_joiner
+        endpoint.replication.handler = self
+        endpoint.sponsor = self._answer_joiner
         self._task = endpoint.loop.start(self._run())
 
     def close(self) -> None:
@@ -60,7 +61,8 @@ class DirectNetwork:
         async def disconnect() -> None:
             """Close replication, clear the sponsor and the blocked members, and cancel the sending tasks."""
             self._endpoint.replication.close()
-            self._endpoint.sponsor, self._endpoint.blocked = None, frozenset()
+            self._endpoint.sponsor = None
+            self._endpoint.blocked = frozenset()
             for sender in self._senders.values():
                 sender.cancel()
 
@@ -110,8 +112,11 @@ class DirectNetwork:
 
     def describe_peers(self) -> dict[int, PeerProgress]:
         """Return each other agent's round, last contact and route. The caller holds the loop's lock."""
-        now, members, peers = self._loop.clock(), self._replicator.members, {}
-        log, roster = self._replicator.log, self._replicator.roster
+        now = self._loop.clock()
+        members = self._replicator.members
+        peers = {}
+        log = self._replicator.log
+        roster = self._replicator.roster
         keys = log.list_joiners() | dict(self._replicator.keys)
         for peer in sorted((roster.keys() | (log.schedule.removed.keys() & keys.keys())) - {members.number}):
             beat = members.heartbeats.get(peer)
@@ -179,7 +184,8 @@ class DirectNetwork:
 
         If this member is removed itself, it cuts off all others.
         """
-        log, keys = self._replicator.log, self._replicator.keys
+        log = self._replicator.log
+        keys = self._replicator.keys
         removed = log.schedule.removed
         if self._loop.number in removed:
             removed = dict.fromkeys(keys, 0)
@@ -216,10 +222,12 @@ class DirectNetwork:
         Tries at most four times per peer timeout until the peer replies, then merges the reply's membership records.
         """
         with self._loop.lock:
-            now, timeout = self._loop.clock(), self._replicator.members.timeout
+            now = self._loop.clock()
+            timeout = self._replicator.members.timeout
             if self._is_direct(peer) or now < self._introduce_at.setdefault(peer, now + timeout / 8):
                 return
-            self._introduce_at[peer], request = now + timeout / 4, build_introduction(self._loop)
+            request = build_introduction(self._loop)
+            self._introduce_at[peer] = now + timeout / 4
         addresses = self._loop.assignment.addresses.get(peer, ())
         if request and (reply := await self._endpoint.call_async(Destination(did, addresses, request))):
             self._introduce_at[peer] = math.inf  # it has answered for good
@@ -231,7 +239,9 @@ class DirectNetwork:
 
         A silent peer is first redialled, once per timeout, and sent this member's join again if that is due.
         """
-        did, links, now = self._replicator.roster.get(peer), self._endpoint.replication, self._loop.clock()
+        did = self._replicator.roster.get(peer)
+        links = self._endpoint.replication
+        now = self._loop.clock()
         if did is None:
             queue.clear()
             return

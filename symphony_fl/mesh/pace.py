@@ -10,10 +10,16 @@ from collections import deque
 from collections.abc import Iterable
 from statistics import median_low
 
-FAILED, UNSAMPLED = 1, 2  # stamps of rounds without training
+# Stamps of rounds without training
+FAILED = 1
+UNSAMPLED = 2
+
 MAX_STAMP = (1 << 32) - 1
 MAX_SLOWDOWN = 64  # a live peer that takes this many times as long as this member counts as stuck
-SLOW_FACTOR, SLOW_SECONDS = 2.0, 1.0  # smaller differences are noise, and leave the run reproducible
+
+# Smaller differences are noise, and leave the run reproducible.
+SLOW_FACTOR = 2.0
+SLOW_SECONDS = 1.0
 
 
 def read_seconds(stamp: int) -> float | None:

@@ -45,11 +45,14 @@ class RunSummary(BaseModel, frozen=True):
 
     def describe(self) -> str:
         """Return the members' rounds in one line."""
-        return "; ".join(
-            f"member {member}: {rounds.trained} round{'s' * (rounds.trained != 1)}"
-            + (f" ({lost})" if (lost := rounds.describe_losses()) else "")
-            for member, rounds in self.members.items()
-        )
+        parts = []
+        for member, rounds in self.members.items():
+            noun = "round" if rounds.trained == 1 else "rounds"
+            part = f"member {member}: {rounds.trained} {noun}"
+            if lost := rounds.describe_losses():
+                part += f" ({lost})"
+            parts.append(part)
+        return "; ".join(parts)
 
 
 def read_summary(folder: Path) -> RunSummary | None:

@@ -127,9 +127,9 @@ def write_dashboard(path: Path, title: str, rows: Sequence[Row], drawn: Sequence
 def _format_status_counts(rows: Sequence[Row]) -> str:
     """Format the number of runs by status, as in "3 runs: 2 completed, 1 failed"."""
     counts = Counter(str(row["status"]) for row in rows)
-    return f"{len(rows)} run{'s' * (len(rows) != 1)}: " + ", ".join(
-        f"{count} {status}" for status, count in counts.items()
-    )
+    noun = "run" if len(rows) == 1 else "runs"
+    statuses = ", ".join(f"{count} {status}" for status, count in counts.items())
+    return f"{len(rows)} {noun}: {statuses}"
 
 
 def _tabulate_runs(rows: Sequence[Row]) -> Table:
@@ -200,7 +200,8 @@ def _draw(
         pairs = [(x(curve) if x else {round: round for round in y(curve)}, y(curve)) for curve in alike]
         points = [point for point in _compute_bands(pairs) if x is None or point[0] > 0]
         if points:
-            color, style = COLORS[index % len(COLORS)], STYLES[index // len(COLORS) % len(STYLES)]
+            color = COLORS[index % len(COLORS)]
+            style = STYLES[index // len(COLORS) % len(STYLES)]
             mean_band(axes, points, label, color, marker=".", style=style)
     if any(len(alike) > 1 for alike in lines.values()):
         band_entry(axes, INTERVAL)
@@ -210,7 +211,8 @@ def _plot_panel(
     title: str, y: str, lines: Mapping[str, Sequence[Curve]], *, by_bytes: bool = False
 ) -> Figure:
     """Plot the curves' accuracy or reward (`y`) by round or by kB sent, zoomed to the differences between the runs."""
-    figure, series = new_figure(8, 4.6 + LINE * len(lines)), attrgetter(y)
+    figure = new_figure(8, 4.6 + LINE * len(lines))
+    series = attrgetter(y)
     label = (
         "held-out accuracy, mean over agents" if y == "accuracy" else "mean reward of the round's rollouts"
     )

@@ -136,8 +136,10 @@ def zoom(axes: Axes, values: Iterable[float], low: float = 0.0, high: float = 1.
     if not samples:
         axes.set_ylim(low, high)
         return
-    bottom, top = min(samples), max(samples)
-    low, high = min(low, bottom), max(high, top)
+    bottom = min(samples)
+    top = max(samples)
+    low = min(low, bottom)
+    high = max(high, top)
     missing = max(0.0, (high - low) / 10 - (top - bottom))
     margin = 0.06 * (top - bottom + missing)
     edge = 0.01 * (high - low)  # a line along the limit is not cut in half

@@ -65,7 +65,8 @@ def format_loss(runs: Sequence[Run], reference: Sequence[Run] = ()) -> str:
     """Format the mean held-out loss, and its paired difference from `reference`."""
     losses = collect_by_seed(runs, "loss_after")
     reference = () if find_mismatch([*runs, *reference]) else reference
-    mean, difference = estimate(losses.values()), paired(losses, collect_by_seed(reference, "loss_after"))
+    mean = estimate(losses.values())
+    difference = paired(losses, collect_by_seed(reference, "loss_after"))
     if mean is None:
         return "-"
     return f"{mean.mean:.3f}" + ("" if difference is None else f"; {format_difference(difference)}")

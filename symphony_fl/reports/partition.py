@@ -36,7 +36,8 @@ def draw_partition(counts: Sequence[Mapping[str, int]], title: str) -> Figure:
     colors = COLORS if len(labels) <= len(COLORS) else palette[::2] + palette[1::2]
     figure = new_figure(8, min(10, 1.2 + max(1.5, 0.3 * len(counts), 0.2 * len(labels))))
     axes = figure.subplots()
-    agents, left = np.arange(len(counts)), np.zeros(len(counts))
+    agents = np.arange(len(counts))
+    left = np.zeros(len(counts))
     names = [printable(label, 32) or "(empty)" for label in labels]
     for label, color in zip(labels, colors, strict=False):
         rows = np.array([agent.get(label, 0) for agent in counts])

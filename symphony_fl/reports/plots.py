@@ -263,7 +263,8 @@ def _plot_skills(history: History, axes: Axes, recipe: Recipe) -> None:
 
 def _plot_expertise(history: History, axes: Axes, recipe: Recipe) -> None:
     """Plot final affinity (accuracy minus the mean over agents), agents x skills, marking significant cells."""
-    skills, held_out = recipe.tasks.skills, recipe.tasks.held_out
+    skills = recipe.tasks.skills
+    held_out = recipe.tasks.held_out
     last = history.rounds("evaluate")[-1]
     agents, scores_NS = skill_scores(history, last, skills)
     affinity_NS = affinity(scores_NS)

@@ -80,7 +80,8 @@ class Encoder:
 
     def _apply_layer_norm(self, name: str, states: Tensor) -> Tensor:
         """Apply the layer norm whose weight and bias are stored under the prefix `name`."""
-        weight, bias = self._weights[f"{name}.weight"], self._weights[f"{name}.bias"]
+        weight = self._weights[f"{name}.weight"]
+        bias = self._weights[f"{name}.bias"]
         return layer_norm(states, weight.shape, weight, bias, EPSILON)
 
 

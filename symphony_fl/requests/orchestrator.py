@@ -178,7 +178,8 @@ def _replay_dialogue(
             raise RequestError(f"skill = {request.skill[:64]!r}: needs an interpreter from interpreter_of")
         clauses = router.read_as(request.skill, request.text)
     elif router is not None and answers and (choice := router.apply_choice(request.text, answers[0])):
-        asked, clauses = [choice[0]], choice[1]
+        asked = [choice[0]]
+        clauses = choice[1]
     else:
         clauses = interpreter.clauses(request.text)
     while len(asked) < len(answers) and (question := question_about(clauses)) is not None:

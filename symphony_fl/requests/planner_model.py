@@ -67,7 +67,8 @@ class LocalModel:
         if self._base.context is not None and len(prompt) + max_tokens > self._base.context:
             raise PlanError(f"the prompt has {len(prompt)} tokens, too many for the model's context")
         cache, cached = self._reuse_prefix(self._encode(messages[:-1], add_generation_prompt=False), prompt)
-        pending, written = prompt[cached:], list[int]()
+        pending = prompt[cached:]
+        written: list[int] = []
         while not matcher.is_stopped():
             if len(written) >= max_tokens:
                 raise PlanError(f"the reply exceeds {max_tokens} tokens")
@@ -75,10 +76,8 @@ class LocalModel:
             if not tokens:
                 logits, cache = self._forward(pending, cache)
                 allowed = torch.frombuffer(bytearray(matcher.compute_logit_bias()), dtype=torch.uint8)
-                tokens, pending = (
-                    [int(logits.masked_fill(allowed[: len(logits)] == 0, -torch.inf).argmax())],
-                    [],
-                )
+                tokens = [int(logits.masked_fill(allowed[: len(logits)] == 0, -torch.inf).argmax())]
+                pending = []
             matcher.consume_tokens(tokens)
             pending += tokens
             written += tokens
@@ -94,7 +93,8 @@ class LocalModel:
         if prompt[: len(prefix)] != prefix:  # some templates render the last turn differently
             return None, 0
         if prefix != self._prefix:
-            self._prefix_cache, self._prefix = self._forward(prefix, None)[1], prefix
+            self._prefix_cache = self._forward(prefix, None)[1]
+            self._prefix = prefix
         return deepcopy(self._prefix_cache), len(prefix)
 
     @cached_property

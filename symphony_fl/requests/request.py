@@ -16,7 +16,8 @@ MAX_HISTORY = 128 << 10  # UTF-8 bytes of a conversation's earlier messages
 MAX_MESSAGES = 1024
 MAX_TOKENS = 4096  # of all completions of a request together
 MAX_COMPLETIONS = 8
-MAX_STOPS, MAX_STOP = 4, 200  # stop strings, and characters of each
+MAX_STOPS = 4  # stop strings
+MAX_STOP = 200  # characters of each
 ROLES = ("system", "user", "assistant")
 
 

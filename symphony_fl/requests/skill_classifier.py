@@ -52,7 +52,8 @@ class SkillClassifier:
         from sklearn.linear_model import LogisticRegression
 
         classes = [self._features[name] for name in names]
-        size, rng = min(map(len, classes)), np.random.default_rng(0)
+        size = min(map(len, classes))
+        rng = np.random.default_rng(0)
         models = [
             LogisticRegression(C=INVERSE_REGULARIZATION).fit(
                 np.concatenate([rng.choice(rows, size, replace=False) for rows in classes]),

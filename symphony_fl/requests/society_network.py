@@ -47,13 +47,15 @@ class SocietyNetwork:
         """
         if requested_task(get_skill(question.skill), question.words()) is None:
             return ()
-        requirements, payload = Requirements((question.skill,), agent=agent), question.to_bytes()
+        requirements = Requirements((question.skill,), agent=agent)
+        payload = question.to_bytes()
         if len(payload) > PAYLOAD_LIMIT:
             raise StepFailed(f"the request has {len(payload)} bytes; the limit is {PAYLOAD_LIMIT}")
         results = await asyncio.get_running_loop().run_in_executor(
             self._threads, self.society.ask, requirements, payload, seconds, answers, watch
         )
-        received, too_long = [], False
+        received = []
+        too_long = False
         for result in results:
             try:
                 reply = read_reply(result.payload)

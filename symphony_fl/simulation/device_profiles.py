@@ -118,14 +118,16 @@ class Fleet:
         availability = self.agents[agent].availability
         if availability >= 1 or seconds <= 0:
             return start + seconds
-        now, interval = start, int(start // self.outage)
+        now = start
+        interval = int(start // self.outage)
         while True:
             until = (interval + 1) * self.outage
             if random.Random(f"symphony-fl/outage/{self.seed}/{agent}/{interval}").random() < availability:
                 if now + seconds <= until:
                     return now + seconds
                 seconds -= until - now
-            now, interval = until, interval + 1
+            now = until
+            interval = interval + 1
 
     def connected(self, megabits: float) -> Fleet:
         """Return the same devices with symmetric links of `megabits` Mbit/s."""
@@ -154,7 +156,8 @@ def recipe_fleet(recipe: Recipe) -> Fleet:
     RecipeError
         A list has an invalid value, or more values than there are agents.
     """
-    clock, agents = recipe.virtual_clock, recipe.agents
+    clock = recipe.virtual_clock
+    agents = recipe.agents
     for name in ("speeds", "bandwidths", "availability"):
         count = len(getattr(clock, name))
         if count > agents:
@@ -233,7 +236,8 @@ def check_hardware(recipe: Recipe) -> Fleet:
     RecipeError
         As for `recipe_fleet`, or the weights are larger than a device's whole memory.
     """
-    fleet, needed = recipe_fleet(recipe), weight_bytes(recipe)
+    fleet = recipe_fleet(recipe)
+    needed = weight_bytes(recipe)
     for agent, item in enumerate(fleet.agents):
         if needed is not None and item.memory is not None and needed > item.memory:
             raise RecipeError(

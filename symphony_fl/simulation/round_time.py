@@ -159,7 +159,8 @@ def barrier_of(recipe: Recipe) -> Barrier:
 
 def round_ends(rounds: Iterable[Traffic], fleet: Fleet, barrier: Barrier) -> dict[int, float]:
     """Return the simulated end time of each round, given in order. Round 0 ends at time 0."""
-    ends, now = {0: 0.0}, 0.0
+    ends = {0: 0.0}
+    now = 0.0
     for round in rounds:
         now = barrier(fleet, round, now)
         ends[round.number] = now

@@ -47,7 +47,8 @@ class Calibration:
         self._outcomes.append((score, right))
         self._new += 1
         if self._new == REFIT:
-            self._curve, self._new = fit(self._outcomes), 0
+            self._curve = fit(self._outcomes)
+            self._new = 0
 
 
 def fit(outcomes: Sequence[tuple[float, bool]]) -> np.ndarray:
@@ -63,7 +64,8 @@ def fit(outcomes: Sequence[tuple[float, bool]]) -> np.ndarray:
 
     def loss(curve: np.ndarray) -> float:
         """Return the regularized negative log-likelihood."""
-        logits, offset = x @ curve, curve - prior
+        logits = x @ curve
+        offset = curve - prior
         return float(np.logaddexp(0.0, logits).sum() - right @ logits + PULL / 2 * offset @ offset)
 
     curve = prior
@@ -74,7 +76,8 @@ def fit(outcomes: Sequence[tuple[float, bool]]) -> np.ndarray:
             break
         hessian = (x.T * probabilities * (1 - probabilities)) @ x + PULL * np.eye(2)
         step = np.linalg.solve(hessian, gradient)
-        current_loss, step_size = loss(curve), 1.0
+        current_loss = loss(curve)
+        step_size = 1.0
         while (
             step_size > _MIN_STEP_SIZE
             and loss(curve - step_size * step) > current_loss - 1e-4 * step_size * gradient @ step

@@ -29,10 +29,12 @@ from symphony_fl.society.refusals import TooFast
 from symphony_fl.society.requirements import Requirements
 from symphony_fl.society.routing.router import Router
 
-PEER_RATE, PEER_BURST = 200.0, 1000.0  # messages per second from one agent, of any author
+PEER_RATE = 200.0  # messages per second from one agent, of any author
+PEER_BURST = 1000.0
 MAX_PEERS = 4096  # maximum peers tracked by the rate limiter
 DEGREE = 8  # neighbours that an agent chooses among those a registry names
-MEET, ALONE = 60.0, 5.0  # seconds between neighbour lookups: normally, and while alone or expecting agents
+MEET = 60.0  # seconds between neighbour lookups
+ALONE = 5.0  # the same while alone or expecting agents
 LOOKUP = 0.5  # seconds that a request waits for a registry
 
 
@@ -157,7 +159,8 @@ class Member:
             self._unsent += self._directory.wake(now)
         if self.registry is not None and self.registry.wake_at() <= now:
             self._unsent += self.registry.wake(now)
-        actions, self._unsent = self._unsent + self._requester.wake(now, self.neighbours), []
+        actions = self._unsent + self._requester.wake(now, self.neighbours)
+        self._unsent = []
         return actions
 
     def expect_agents(self, dids: Collection[str], now: float) -> list[Action]:
@@ -166,7 +169,8 @@ class Member:
         A member registers only after its first evaluation. Return the actions of `wake`.
         """
         pending = self._expected if now < self._expected_until else frozenset()
-        self._expected, self._expected_until = pending.union(dids) - {self.did}, now + MEET
+        self._expected = pending.union(dids) - {self.did}
+        self._expected_until = now + MEET
         self._next_neighbour_lookup = now
         return self.wake(now)
 

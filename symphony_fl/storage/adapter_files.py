@@ -10,7 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-WEIGHTS, CONFIG = "adapter_model.safetensors", "adapter_config.json"
+WEIGHTS = "adapter_model.safetensors"
+CONFIG = "adapter_config.json"
 
 _FACTOR = re.compile(r"base_model\.model\.(.+)\.lora_[AB]\.weight")
 # Any other setting that is switched on changes the forward pass, as far as we know, and is rejected.
@@ -85,9 +86,12 @@ def _read_settings(config: dict[str, Any], names: list[str]) -> SavedAdapter:
 
     rsLoRA's scaling is folded into alpha. Raises AdapterFileError for unsupported settings or tensors.
     """
-    rank, alpha, experts = config.get("r", 0), config.get("lora_alpha", 0), config.get("target_parameters")
+    rank = config.get("r", 0)
+    alpha = config.get("lora_alpha", 0)
+    experts = config.get("target_parameters")
     if experts and not config.get("use_rslora"):  # PEFT doubles rank and alpha of fused expert weights
-        ranks, alphas = config.get("rank_pattern") or {}, config.get("alpha_pattern") or {}
+        ranks = config.get("rank_pattern") or {}
+        alphas = config.get("alpha_pattern") or {}
         if all(alphas.get(key, alpha) * rank == ranks.get(key, rank) * alpha for key in ranks | alphas):
             config = config | {"rank_pattern": {}, "alpha_pattern": {}}
     unsupported = [

@@ -48,7 +48,8 @@ def read_committed_adapter(home: Path) -> tuple[np.ndarray, int]:
             suppress(SafetensorError, KeyError, TypeError, ValueError),
             safe_open(path, framework="numpy") as file,
         ):
-            text, checksum = file.metadata()["state"], file.metadata()["sha256"]
+            text = file.metadata()["state"]
+            checksum = file.metadata()["sha256"]
             arrays = {name: file.get_tensor(name) for name in file.keys()}
             digests = {name: hash_array(array) for name, array in arrays.items()}
             if checksum == compute_checksum(text, digests) or checksum == compute_legacy_checksum(

@@ -96,7 +96,8 @@ def record_run(folder: Path) -> None:
 
     A run does not depend on its link, so a Symphony directory that cannot be written is tolerated.
     """
-    root, folder = symphony_folder(), folder.resolve()
+    root = symphony_folder()
+    folder = folder.resolve()
     if folder.parent != root / "runs":
         name = hashlib.sha256(os.fsencode(folder)).hexdigest()[:16]
         with suppress(OSError, FolderError):

@@ -31,7 +31,8 @@ if TYPE_CHECKING:  # transformers is imported only for a build, not for a cached
 logger = logging.getLogger(__name__)
 
 VERSION = 1  # increment when the skills' questions or the training order change; the digest covers neither
-PAD, EOS = "<pad>", "<eos>"
+PAD = "<pad>"
+EOS = "<eos>"
 _CHARACTERS = DIGITS + LETTERS + PUNCTUATION
 _LLAMA = {
     "hidden_size": 96,

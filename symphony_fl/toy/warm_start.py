@@ -174,7 +174,8 @@ def encode(
     ids = tokenizer.get_vocab()
     encoded = []
     for prompt, answer in pairs:
-        skill, question = prompt[: prompt.index(">") + 1], prompt[prompt.index(">") + 1 :]
+        skill = prompt[: prompt.index(">") + 1]
+        question = prompt[prompt.index(">") + 1 :]
         encoded.append(
             ([ids[skill], *(ids[c] for c in question)], [*(ids[c] for c in answer), tokenizer.eos_token_id])
         )

@@ -46,9 +46,12 @@ def _measure_import(file: Path) -> dict[str, float]:
     from symphony_fl.learning.feedback.transfer import import_file
 
     store = FeedbackStore(file.with_suffix(".sqlite"))
-    before, cpu, began = _read_peak_mb(), time.process_time(), time.perf_counter()
+    before = _read_peak_mb()
+    cpu = time.process_time()
+    began = time.perf_counter()
     import_file(store, file, Provenance())
-    spent, took = time.process_time() - cpu, time.perf_counter() - began
+    spent = time.process_time() - cpu
+    took = time.perf_counter() - began
     return {
         "records": len(store),
         "cpu_seconds": round(spent, 1),

@@ -14,7 +14,8 @@ from functools import cache
 from symphony_fl.benchmarks.feedback.algorithms import learnt_here
 
 EPSILONS = (1.0, 2.0, 4.0, 8.0, math.inf)
-PAIRS, STEPS = 800, 8
+PAIRS = 800
+STEPS = 8
 NOISY = (
     # Noise grows with the parameter count: 896 here, 26,112 with the recipe's adapter.
     "adapter.kind=lora_sb",

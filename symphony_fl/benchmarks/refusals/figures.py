@@ -80,7 +80,8 @@ def _attacked(kind: Specimen, pool: list[bytes], messages: int, rng: np.random.G
         # The unmodified message must be accepted, or the results are meaningless.
         kind.read(kind.sign(kind.data))
     accepted = wrong = crashed = 0
-    first_crash, seconds = "", []
+    first_crash = ""
+    seconds = []
     for _ in range(messages):
         data = kind.data
         while data == kind.data:

@@ -62,7 +62,10 @@ KNOWN = 1000
 ENTRIES = 4096
 """P, the number of adapter parameters."""
 NOW = 1_800_000_000
-_KEY, _OTHER, _STRANGER, _ZEROS = bytes(range(32)), bytes(range(1, 33)), bytes(range(2, 34)), bytes(16)
+_KEY = bytes(range(32))
+_OTHER = bytes(range(1, 33))
+_STRANGER = bytes(range(2, 34))
+_ZEROS = bytes(16)
 _THIRD = (2).to_bytes(32, "big")
 
 
@@ -263,7 +266,8 @@ def _make_signer(domain: str, run: bytes = _ZEROS, key: bytes = _KEY) -> Callabl
 
     `domain` is the message type's signature context, such as "envelope/1".
     """
-    private, separator = load_private_key(key), f"symphony-fl/{domain}\0".encode()
+    private = load_private_key(key)
+    separator = f"symphony-fl/{domain}\0".encode()
 
     def sign(data: bytes) -> bytes:
         body = data[:-SIGNATURE_BYTES]

@@ -19,7 +19,9 @@ from symphony_fl.benchmarks.routing.society import by_scope, by_size
 from symphony_fl.benchmarks.routing.storm import storm
 from symphony_fl.society.routing.lin_ucb import LinUCB
 
-AGENTS, SKILLS, REQUESTS = 1000, 100, 10_000
+AGENTS = 1000
+SKILLS = 100
+REQUESTS = 10_000
 SEEDS = (0, 1, 2, 3, 4)
 TUNING_SEED = 100
 STORIES = 20  # trials of the recovery benchmark
@@ -37,7 +39,8 @@ def run(seeds: Sequence[int] = SEEDS, requests: int = REQUESTS) -> dict[str, Any
     registrations, ledger         see `capacity.py`
     """
     trial = draw(AGENTS, SKILLS, requests, TUNING_SEED)
-    paper, everything = tuned(PAPER_RULES, trial), tuned(ALL_RULES, trial)
+    paper = tuned(PAPER_RULES, trial)
+    everything = tuned(ALL_RULES, trial)
     by_seed = [compare(draw(AGENTS, SKILLS, requests, seed), paper, everything) for seed in seeds]
     indices = np.linspace(0, requests - 1, POINTS + 1).astype(int)[1:]
     curves = {
@@ -79,7 +82,8 @@ def table(figures: dict[str, Any]) -> str:
         size = f"{row['agents']:7}{row['messages']:10.1f}{row['bids']:6.1f}"
         lines.append(f"{size}{row['bytes'] / 1000:6.1f}{row['answered']:10.2f}")
     scopes = ", ".join(f"{row['scope']}: {row['beacons']:.0f}" for row in figures["by_scope"])
-    flood, ledger = figures["storm"], figures["ledger"]
+    flood = figures["storm"]
+    ledger = figures["ledger"]
     lines += [
         "",
         f"messages per beacon that matches no agent, by TTL: {scopes}",

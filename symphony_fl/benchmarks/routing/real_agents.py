@@ -84,7 +84,8 @@ def table(figures: dict[str, Any]) -> str:
 def answers_of(finished: FinishedRun, number: int, tasks: Sequence[Task]) -> tuple[np.ndarray, np.ndarray]:
     """Return the rewards and confidences of one agent's greedy answers, float64 [T] each."""
     generate = PolicyGeneration(finished.policy(finished.agents[number]), batch_size=256)
-    right, confidence = np.zeros(len(tasks)), np.zeros(len(tasks))
+    right = np.zeros(len(tasks))
+    confidence = np.zeros(len(tasks))
     for name in finished.skills:
         skill = get_skill(name)
         indices = [index for index, task in enumerate(tasks) if task.skill == name]
@@ -151,7 +152,8 @@ def _measure_calibration(
     ):
         indices = [index for index in order if tasks[index].skill in agent.skills]
         num_fit = min(OUTCOMES, len(indices) // 2)
-        first, others = indices[:num_fit], indices[num_fit:]
+        first = indices[:num_fit]
+        others = indices[num_fit:]
         curve = fit([(float(confidences[index]), bool(solved[index] == 1)) for index in first])
         promised = np.array([agent.skills[tasks[index].skill] for index in others])
         estimates = (promised, confidences[others], calibrated(confidences[others], curve))

@@ -15,7 +15,9 @@ from symphony_fl.society.beacons.contract import Bid, Terms
 from symphony_fl.society.requirements import Requirements
 from symphony_fl.society.routing.router import Router
 
-GOOD, OTHERS, BAD = 0.95, 0.6, 0.05
+GOOD = 0.95
+OTHERS = 0.6
+BAD = 0.05
 AGENTS = 8
 PHASE = 500  # requests in each phase: good, degraded, recovered
 WINDOW = 100  # requests over which a share is measured

@@ -87,9 +87,11 @@ def _measure_requests(society: Society, requests: int, seed: int) -> dict[str, f
     The keys are the fraction `answered`, the mean `messages`, `beacons`, `bids` and `bytes` per request, and the
     median simulated `seconds`.
     """
-    network, rng = society.network, np.random.default_rng([seed, 6])
+    network = society.network
+    rng = np.random.default_rng([seed, 6])
     dids = society.world.dids
-    answered, seconds = 0, []
+    answered = 0
+    seconds = []
     for _ in range(requests):
         wanted = Requirements((str(rng.choice(society.world.skills)),))
         began = network.now
@@ -109,11 +111,13 @@ def _measure_requests(society: Society, requests: int, seed: int) -> dict[str, f
 def by_scope(agents: int = 1000, beacons: int = 10, seed: int = 0) -> list[dict[str, Any]]:
     """Return one row per TTL (`scope`) with the mean messages (`beacons`) of a search for a skill that no agent has."""
     society = Society(agents, seed)
-    network, rows = society.network, []
+    network = society.network
+    rows = []
     for scope in SCOPES:
         before = network.sent["beacon"]
         for agent_id in range(beacons):
-            key, member = society.world.keys[agent_id], network.members[society.world.dids[agent_id]]
+            key = society.world.keys[agent_id]
+            member = network.members[society.world.dids[agent_id]]
             now = round(network.now * 1000)
             wanted = Requirements(("no-skill",))
             beacon, hop = seal_beacon(key, now, now, network.now + SECONDS, scope, wanted)

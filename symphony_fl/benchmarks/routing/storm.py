@@ -31,7 +31,8 @@ def storm(beacons: int = 10_000, seed: int = 0) -> dict[str, Any]:
     remembered             largest beacon cache of any agent
     """
     society = Society(AGENTS, seed)
-    network, world = society.network, society.world
+    network = society.network
+    world = society.world
     rng = np.random.default_rng([seed, 7])
     attacker = network.members[world.dids[HOSTILE]]
     asked = answered = remembered = 0

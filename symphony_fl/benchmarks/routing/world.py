@@ -60,7 +60,8 @@ class World:
 
     def advance(self, now: float) -> None:
         """Advance the clock to `now`, in seconds, resampling some agents' abilities, self-evaluations and loads."""
-        passed, self._now = now - self._now, now
+        passed = now - self._now
+        self._now = now
         changed = self._sample_events(passed, ABILITY_LASTS)
         for slot, shape in enumerate(FIELD):
             self._ability[changed, slot] = self.rng.beta(*shape, changed.size)
@@ -78,7 +79,8 @@ class World:
         confidence = float(self._estimate[agent, slot])
         if self._overstates[agent]:
             confidence = 1 - (1 - confidence) / 5
-        wait, work = float(self._wait[agent]), float(self._work[agent])
+        wait = float(self._wait[agent])
+        work = float(self._work[agent])
         return Terms(confidence, MATCH[slot], wait / (1 + wait), wait + work, float(self._cost[agent]))
 
     def outcomes(self, agents: np.ndarray, skill: int, seconds: float) -> tuple[np.ndarray, np.ndarray]:

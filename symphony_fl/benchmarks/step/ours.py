@@ -49,10 +49,12 @@ def measure_step(workload: Workload, *, plain: bool = True) -> StepCost:
     _build_learner(policy, workload, [WARMUP_PROMPT], WARMUP_TOKENS).improve(1, 1)
 
     learner = _build_learner(policy, workload, prompts, workload.completion_tokens)
-    wall, cpu = time.perf_counter(), time.process_time()
+    wall = time.perf_counter()
+    cpu = time.process_time()
     report = learner.improve(2, 1)
     torch.get_device_module(base.device).synchronize()
-    wall, cpu = time.perf_counter() - wall, time.process_time() - cpu
+    wall = time.perf_counter() - wall
+    cpu = time.process_time() - cpu
     if skipped := [name for name in report.figures if name.startswith("skipped/")]:
         raise ModelError(
             f"--model {workload.model}: the step is incomplete ({', '.join(skipped)}); "

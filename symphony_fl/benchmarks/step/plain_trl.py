@@ -119,7 +119,8 @@ class _StepTimer(TrainerCallback):
     """Records the duration of the latest optimizer step, including its sampling."""
 
     def on_step_begin(self, *_: object, **__: object) -> None:
-        self._wall, self._cpu = time.perf_counter(), time.process_time()
+        self._wall = time.perf_counter()
+        self._cpu = time.process_time()
 
     def on_step_end(self, *_: object, **__: object) -> None:
         self.wall_seconds = time.perf_counter() - self._wall

@@ -11,9 +11,12 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from transformers import PreTrainedTokenizerBase
 
-RANK, ALPHA, LEARNING_RATE = 8, 16.0, 1e-5
+RANK = 8
+ALPHA = 16.0
+LEARNING_RATE = 1e-5
 LONG_PROMPT_TOKENS = 186
-WARMUP_PROMPT, WARMUP_TOKENS = "Once upon", 3
+WARMUP_PROMPT = "Once upon"
+WARMUP_TOKENS = 3
 
 _STORY = (
     "A bakery sells {0} loaves on Monday and twice as many on Tuesday. On Wednesday an oven breaks, and sales fall "

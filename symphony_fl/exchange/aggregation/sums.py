@@ -78,7 +78,8 @@ class SumFormat:
 
     def __init__(self, session: Session, agents: int) -> None:
         self.agents = agents
-        self._narrow, self._wide = session, widen_session(session)
+        self._narrow = session
+        self._wide = widen_session(session)
         self._bitmap_bytes = (agents + 7) // 8
         self.max_bytes = self._wide.max_bytes + self._bitmap_bytes + _FRAMING_BYTES
 

@@ -44,7 +44,8 @@ class Tree:
 
     def list_ancestors(self, agent: int) -> list[int]:
         """Return an agent's parent, grandparent and so on."""
-        position, ancestors = self.locate(agent), []
+        position = self.locate(agent)
+        ancestors = []
         while position:
             position = (position - 1) // self.fan_in
             ancestors.append((position + self._shift) % self.agents)
@@ -75,7 +76,8 @@ def reduce_tree(tree: Tree, updates: Mapping[int, T], combine: Combine[T]) -> tu
     The inputs of a relay that is absent or fails pass to the next level. A root that fails is replaced by the next
     agent; None means that `ROOT_ATTEMPTS` of them failed.
     """
-    sums, failed = dict(updates), set()
+    sums = dict(updates)
+    failed = set()
     for level in range(tree.depth - 1, 0, -1):
         groups = dict(_group_inputs(tree, sums, level))
         answers = combine(groups, False) if groups else {}

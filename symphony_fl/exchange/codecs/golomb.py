@@ -13,7 +13,8 @@ from dataclasses import dataclass
 import numpy as np
 
 _BLOCK = 256
-_SINGLE, _PER_BLOCK = 0, 1
+_SINGLE = 0
+_PER_BLOCK = 1
 _TABLE = np.unique(np.floor(2.0 ** (np.arange(125) / 4) + 0.5).astype(np.int64))
 """The Golomb parameters m, four per octave up to 2^31. A parameter's code is its index in this table."""
 
@@ -144,7 +145,8 @@ def _choose_codes(means: np.ndarray) -> np.ndarray:
     ratio = np.maximum(means, 1e-3) / (1.0 + np.maximum(means, 1e-3))
     optimal = np.maximum(1.0, -np.log1p(ratio) / np.log(ratio))
     positions = np.searchsorted(_TABLE, optimal)
-    below, above = _TABLE[np.maximum(positions - 1, 0)], _TABLE[np.minimum(positions, _TABLE.size - 1)]
+    below = _TABLE[np.maximum(positions - 1, 0)]
+    above = _TABLE[np.minimum(positions, _TABLE.size - 1)]
     nearer: np.ndarray = np.where(optimal - below < above - optimal, positions - 1, positions)
     return nearer.clip(0, _TABLE.size - 1).astype(np.uint8)
 

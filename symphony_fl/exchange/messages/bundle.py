@@ -72,7 +72,8 @@ def _encode_length(size: int) -> bytes:
     """Encode a length as a little-endian base-128 varint."""
     digits = bytearray()
     while True:
-        size, digit = size >> 7, size & 0x7F
+        digit = size & 0x7F
+        size >>= 7
         digits.append(digit | (_CONTINUED if size else 0))
         if not size:
             return bytes(digits)

@@ -211,7 +211,8 @@ def _split_envelope(data: bytes, max_bytes: int) -> tuple[Header, memoryview]:
     length = int.from_bytes(data[:LENGTH_BYTES], "big")
     if length > HEADER_LIMIT:
         raise refusals.Oversized(f"the header is too large ({length} bytes)")
-    start, end = LENGTH_BYTES + length, len(data) - SIGNATURE_BYTES
+    start = LENGTH_BYTES + length
+    end = len(data) - SIGNATURE_BYTES
     if start > end:
         raise refusals.Truncated("the message is truncated inside its header")
     header = unpack_header(data[LENGTH_BYTES:start])

@@ -142,7 +142,8 @@ def check_completions(rollouts: Rollouts, form: Form, rows: int) -> None:
     NotFinite
         A log-probability is not finite, or is above 0.
     """
-    lengths, ids = rollouts.lengths, rollouts.ids
+    lengths = rollouts.lengths
+    ids = rollouts.ids
     if lengths.size != rows:
         raise refusals.WrongTask(f"received {lengths.size} completions, expected {rows}")
     if ids.size and int(ids.max()) >= form.vocabulary:

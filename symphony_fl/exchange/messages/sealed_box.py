@@ -120,7 +120,8 @@ class SealedBoxes:
             raise refusals.NotSealed("the message is not encrypted, but this run requires encryption")
         if len(data) < OVERHEAD:
             raise refusals.Truncated(f"the message is too short ({len(data)} bytes)")
-        head, nonce = data[:HEAD_BYTES], data[HEAD_BYTES : HEAD_BYTES + NONCE_BYTES]
+        head = data[:HEAD_BYTES]
+        nonce = data[HEAD_BYTES : HEAD_BYTES + NONCE_BYTES]
         if head[1:] != _hash_recipient(self._public_key):
             raise refusals.Misdirected("the message is encrypted for another agent")
         try:

@@ -55,7 +55,8 @@ def open_start(data: bytes, bound: bytes, size: int, senders: Collection[str]) -
     if len(data) != expected:
         error_type = refusals.Oversized if len(data) > expected else refusals.Truncated
         raise error_type(f"the initial adapter has {len(data)} bytes, expected {expected}")
-    body, signature = data[:-SIGNATURE_BYTES], data[-SIGNATURE_BYTES:]
+    body = data[:-SIGNATURE_BYTES]
+    signature = data[-SIGNATURE_BYTES:]
     known_signer(senders, body[:SENDER_HINT_BYTES], signature, signed_message(_DOMAIN, bound, body))
     start = np.frombuffer(body[SENDER_HINT_BYTES:], _ENTRY).astype(np.float32)
     if not np.isfinite(start).all():

@@ -13,7 +13,10 @@ from symphony_fl.refusals import Malformed
 
 VERSION = 1
 MAX_HEADER_BYTES = 1 << 20
-TOTAL, HEARD = "pool/total", "pool/heard"  # the state that a combiner retains of closed rounds
+
+# The state that a combiner retains of closed rounds
+TOTAL = "pool/total"
+HEARD = "pool/heard"
 
 
 @dataclass(frozen=True)
@@ -26,7 +29,8 @@ class Checkpoint:
     @classmethod
     def parse(cls, data: bytes, size: int) -> Checkpoint:
         """Parse a serialized checkpoint for an adapter of `size` parameters. Raises Malformed or WrongVersion."""
-        head, marker = data[: -8 * size], mark_bytes(8 * size)  # the total is too large to copy
+        head = data[: -8 * size]  # the total is too large to copy
+        marker = mark_bytes(8 * size)
         if not head.endswith(marker):
             raise Malformed(f"checkpoint: must hold {size} parameters")
         fields = unpack(head.removesuffix(marker) + mark_bytes(0), "checkpoint", VERSION)
@@ -57,5 +61,13 @@ class Checkpoint:
 
 def mark_bytes(length: int) -> bytes:
     """Return the canonical msgpack prefix of `length` bytes."""
-    code, width = (0xC4, 1) if length < 1 << 8 else (0xC5, 2) if length < 1 << 16 else (0xC6, 4)
+    if length < 1 << 8:
+        code = 0xC4
+        width = 1
+    elif length < 1 << 16:
+        code = 0xC5
+        width = 2
+    else:
+        code = 0xC6
+        width = 4
     return bytes([code]) + length.to_bytes(width, "big")

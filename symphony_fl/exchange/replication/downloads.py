@@ -32,7 +32,8 @@ class Downloads:
         Oversized, WrongState
             The blob exceeds `limit` bytes or does not match its digest. Its download starts over.
         """
-        path, end = self._locate(chunk.blob), chunk.offset + len(chunk.data)
+        path = self._locate(chunk.blob)
+        end = chunk.offset + len(chunk.data)
         if chunk.offset != self.read_offset(chunk.blob):
             return None
         if not end <= chunk.size <= limit:

@@ -50,7 +50,9 @@ class Membership:
         """Note that this process runs. After a suspension, the peers' silence proves nothing, as after a start."""
         if now - self._ticked > self.timeout:
             self.started = self.woke = now
-            self.heartbeats, self.joined, self.contacts = {}, {}, {}
+            self.heartbeats = {}
+            self.joined = {}
+            self.contacts = {}
         self._ticked = now
 
     def record(self, agent: int, status: Status, signed: bytes, now: float) -> None:
@@ -79,7 +81,8 @@ class Membership:
 
         Unreachable agents stay in the set, so that a healed link is noticed.
         """
-        peers, pending = {self.number}, [self.number]
+        peers = {self.number}
+        pending = [self.number]
         while pending:
             for agent in set(self._neighbours(pending.pop())) - peers:
                 peers.add(agent)

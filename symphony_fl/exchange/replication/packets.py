@@ -109,7 +109,8 @@ class Packet(NamedTuple):
     records: Annotated[tuple[Record, ...], Field(max_length=MAX_RECORDS)] = ()  # if the recipient's differ
 
 
-_PACKET, _STATUS = TypeAdapter(Packet), TypeAdapter(Status)
+_PACKET = TypeAdapter(Packet)
+_STATUS = TypeAdapter(Status)
 _STOP: TypeAdapter[tuple[()]] = TypeAdapter(tuple[()])
 
 

@@ -56,7 +56,8 @@ class Claim(NamedTuple):
     expires: int
 
 
-_GRANT, _RECORDS = TypeAdapter(Grant), TypeAdapter(list[Record])
+_GRANT = TypeAdapter(Grant)
+_RECORDS = TypeAdapter(list[Record])
 _CLAIM: TypeAdapter[tuple[bytes, str]] = TypeAdapter(tuple[StrictBytes, StrictStr])
 _REVOCATION: TypeAdapter[tuple[int]] = TypeAdapter(tuple[Count])
 
@@ -176,7 +177,8 @@ class MemberLog:
     """
 
     def __init__(self, run: bytes, operator: str, founders: int, records: Iterable[Record] = ()) -> None:
-        self.run, self.operator = run, operator
+        self.run = run
+        self.operator = operator
         self.digest = b""
         self.schedule = Schedule(founders)
         self._joins: dict[int, dict[str, Record]] = {}

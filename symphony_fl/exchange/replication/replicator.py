@@ -131,9 +131,11 @@ class Replicator:
 
         The roster holds the founders and joiners that are not revoked, or only this agent if it is revoked itself.
         """
-        schedule, joiners = self.log.schedule, self.log.list_joiners()
+        schedule = self.log.schedule
+        joiners = self.log.list_joiners()
         candidates = keys if self.is_pinned else joiners | dict(keys)
-        removed, agent_id = schedule.removed, self.members.number
+        removed = schedule.removed
+        agent_id = self.members.number
         self.keys = keys
         self.roster = {
             agent: did
@@ -154,7 +156,8 @@ class Replicator:
 
         With `now`, new members are presumed alive from then on.
         """
-        before, roster = self.log.digest, self.roster
+        before = self.log.digest
+        roster = self.roster
         try:
             for record in records:
                 self.log.add(record, sender)
@@ -180,7 +183,8 @@ class Replicator:
         Until each agent has sent a heartbeat or timed out, return this agent's own. Late joiners that have not trained
         yet do not vote.
         """
-        local, alive = self.status.checkpoint, self.list_alive(now)
+        local = self.status.checkpoint
+        alive = self.list_alive(now)
         if alive.keys() - self.members.heartbeats.keys():
             return local
         # Newcomers do not vote, or their empty checkpoints could outvote the members that hold the state.
@@ -219,7 +223,8 @@ class Replicator:
         unknown = set().union(*offers).difference(self._blobs, self.received, self._rejected)
         if not unknown:
             return unknown
-        first, elected = self.status.checkpoint.round, self.elect(now)
+        first = self.status.checkpoint.round
+        elected = self.elect(now)
         return {
             blob
             for blob in unknown
@@ -272,7 +277,8 @@ class Replicator:
         selected = (self.members.select_peers(now) | self.offers.keys()) & self.roster.keys()
         for agent in selected:
             self._peers.setdefault(agent, _Peer())
-        requests, due = self._assign_requests(now), {}
+        requests = self._assign_requests(now)
+        due = {}
         for agent, peer in self._peers.items():
             if agent in selected or now < peer.subscribed_until or peer.response or agent in requests:
                 packet = self._build_packet(agent, peer, agent in selected, requests.get(agent, []), now)
@@ -294,7 +300,8 @@ class Replicator:
         peer.offered = offered
         peer.resend = packets.hash_inventory(offered) != packet.inventory
         if packet.resend:
-            peer.announced, peer.counters = None, {}
+            peer.announced = None
+            peer.counters = {}
 
     def _read_statuses(self, peer: _Peer, packet: Packet, agent_ids: Mapping[str, int], now: float) -> None:
         """Verify and record a packet's heartbeats, and note that the peer has them. Unknown agents' are ignored."""
@@ -307,7 +314,8 @@ class Replicator:
 
     def _cut_chunks(self, agent: int, packet: Packet) -> list[Chunk]:
         """Return the chunks that answer a packet's requests, within its byte budget. Unknown blobs get size 0."""
-        chunks, budget = [], min(packet.budget, packets.MAX_CHUNK_BYTES)
+        chunks = []
+        budget = min(packet.budget, packets.MAX_CHUNK_BYTES)
         for blob, offset in packet.requests:
             data = self._blobs.get(blob) or self.offers.get(agent, {}).get(blob, b"")
             chunks.append(Chunk(blob, offset, len(data), data[offset : offset + budget]))
@@ -326,8 +334,10 @@ class Replicator:
         if not expected:
             return
         # A peer that sends corrupt data, or less than it could, is passed over for a while.
-        peer.suspended_until, peer.failures = now + self.members.timeout, peer.failures + 1
-        pending, peer.requests = {blob for blob, _ in peer.requests}, []
+        peer.suspended_until = now + self.members.timeout
+        peer.failures = peer.failures + 1
+        pending = {blob for blob, _ in peer.requests}
+        peer.requests = []
         for chunk in expected:
             if chunk.size:
                 is_checkpoint = chunk.blob.author == CHECKPOINT
@@ -336,7 +346,8 @@ class Replicator:
                     self.received[chunk.blob] = data
                     pending.discard(chunk.blob)
         if not pending & peer.offered or sum(len(chunk.data) for chunk in expected) >= peer.budget:
-            peer.suspended_until, peer.failures = -math.inf, peer.failures - 1
+            peer.suspended_until = -math.inf
+            peer.failures = peer.failures - 1
         if now - peer.requested_at < self.members.timeout / 8:
             peer.budget = min(2 * peer.budget, packets.MAX_CHUNK_BYTES)
 
@@ -346,10 +357,12 @@ class Replicator:
         The oldest blobs go first. Requests expire after half a timeout, which quarters the peer's byte budget. Nothing
         is requested while more than `MAX_UNMERGED_BYTES` await merging.
         """
-        missing, assigned = self.list_missing(now), {}
+        missing = self.list_missing(now)
+        assigned = {}
         for peer in self._peers.values():
             if peer.requests and now - peer.requested_at > self.members.timeout / 2:
-                peer.requests, peer.budget = [], max(peer.budget // 4, MIN_CHUNK_BYTES)
+                peer.requests = []
+                peer.budget = max(peer.budget // 4, MIN_CHUNK_BYTES)
                 peer.failures += 1
             missing.difference_update(blob for blob, _ in peer.requests)
         if not missing or sum(map(len, self.received.values())) > MAX_UNMERGED_BYTES:
@@ -397,7 +410,8 @@ class Replicator:
             and beat.status.counter > peer.counters.get(author, 0)
             and now - beat.time < self.members.timeout
         ][: packets.MAX_STATUSES]
-        reset, announced = peer.announced is None, peer.announced or set()
+        reset = peer.announced is None
+        announced = peer.announced or set()
         current = self._blobs.keys() | self.offers.get(agent, {}).keys() if reachable else announced
         added = sorted(current - announced)[: packets.MAX_CHANGES]
         removed = sorted(announced.difference(current))[: packets.MAX_CHANGES]
@@ -423,5 +437,7 @@ class Replicator:
             records=tuple(self.log.list_records()) if reachable and peer.members != self.log.digest else (),
         )
         peer.notified = self.log.digest
-        peer.response, peer.resend, peer.stopped = [], False, bool(self.stop)
+        peer.response = []
+        peer.resend = False
+        peer.stopped = bool(self.stop)
         return packet

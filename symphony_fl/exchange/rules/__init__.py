@@ -112,4 +112,6 @@ def defend_rule(rule: Rule, size: int, robust: str, clip: float = 1.5, trim: flo
     """
     if robust == "clip":
         return Clipped(rule, size, clip)
-    return rule if robust == "none" else Middle(rule, size, None if robust == "median" else trim)
+    if robust == "none":
+        return rule
+    return Middle(rule, size, None if robust == "median" else trim)

@@ -70,7 +70,8 @@ class Choco:
     def _initialize(self, theta: np.ndarray) -> None:
         """Initialize the public copy from the first adapter, which all agents of a run share."""
         if not self.state["begun"][0]:
-            self.state["anchor"], self.state["public"] = theta.copy(), theta.copy()
+            self.state["anchor"] = theta.copy()
+            self.state["public"] = theta.copy()
             self.state["begun"][0] = 1
 
     def start(self, theta: np.ndarray) -> np.ndarray:

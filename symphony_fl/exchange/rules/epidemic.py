@@ -143,7 +143,8 @@ class Epidemic:
     def _initialize(self, theta: np.ndarray) -> None:
         """Store `theta` as the run's initial adapter, on the first call only."""
         if not self._begun[0]:
-            self._anchor, self._begun[0] = theta.copy(), 1
+            self._anchor = theta.copy()
+            self._begun[0] = 1
 
     def _compute_start(self) -> np.ndarray:
         """Return the adapter to train from: the shared state plus `keep` times the unsent residual."""

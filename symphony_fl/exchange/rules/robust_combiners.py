@@ -146,7 +146,8 @@ class _OpenRounds(Quota, ABC):
         return self._combine(updates, round) if updates else 0
 
     def state(self) -> dict[str, np.ndarray]:
-        sizes, updates = [], []
+        sizes = []
+        updates = []
         for round, open_round in sorted(self.open.items()):
             updates += open_round.updates
             sizes += [
@@ -167,10 +168,13 @@ class _OpenRounds(Quota, ABC):
 
     def load_state(self, state: Mapping[str, np.ndarray]) -> None:
         self.total = np.array(state["total"])
-        self.open, self.heard, start = {}, {}, 0
+        self.open = {}
+        self.heard = {}
+        start = 0
         for round, sender, size, counted in state["open_sizes"].tolist():
             part = slice(start, start + size)
-            indices, units = np.array(state["open_indices"][part]), np.array(state["open_units"][part])
+            indices = np.array(state["open_indices"][part])
+            units = np.array(state["open_units"][part])
             open_round = self.open.setdefault(round, _Round())
             open_round.updates.append(_Update(sender, indices, units))
             open_round.counted += counted

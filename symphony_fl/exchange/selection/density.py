@@ -151,7 +151,8 @@ def density_for_budget(budget: int, size: int, bits: float, shared: bool, overhe
     DensityError
         Not even one coordinate fits.
     """
-    low, high = 0, size
+    low = 0
+    high = size
     # The cost grows with k, except that the index cost may fall near k = P. The result still fits the budget.
     while low < high:
         middle = (low + high + 1) // 2

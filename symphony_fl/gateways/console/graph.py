@@ -8,8 +8,14 @@ from itertools import count
 
 from symphony_fl.gateways.views import StepView
 
-WIDTH, HEIGHT = 130, 34  # node size in pixels
-COLUMN, ROW = 170, 46  # node spacing in pixels
+# Node size in pixels
+WIDTH = 130
+HEIGHT = 34
+
+
+# Node spacing in pixels
+COLUMN = 170
+ROW = 46
 
 
 @dataclass(frozen=True)

@@ -66,8 +66,11 @@ def collaboration(parts: Parts) -> Collaboration:
     Rewards come from the newest `MOST_COUNTED` completed requests.
     """
     counts = parts.store.counts()
-    completed, failed = counts.get(COMPLETED, 0), counts.get(FAILED, 0)
-    counted, elected, alone = [], [], []
+    completed = counts.get(COMPLETED, 0)
+    failed = counts.get(FAILED, 0)
+    counted = []
+    elected = []
+    alone = []
     for entry in parts.store.newest(COMPLETED, MOST_COUNTED):
         for step in view_of(entry).steps:
             rewards = {answer.id: answer.reward for answer in step.answers if answer.reward is not None}

@@ -15,7 +15,10 @@ from symphony_fl.serving.measured import bytes_sent
 
 router = APIRouter(include_in_schema=False, dependencies=[Depends(own_site)])
 
-SIZE, RADIUS = 360, 130  # map dimensions in pixels
+
+# Map dimensions in pixels
+SIZE = 360
+RADIUS = 130
 
 
 @router.get("/network")

@@ -63,7 +63,8 @@ def own_site(request: Request) -> None:
     """Reject (403) a cross-origin request that changes state or signs in."""
     if request.method == "GET" and "link" not in request.query_params:
         return
-    origin, host = request.headers.get("origin"), request.headers.get("host")
+    origin = request.headers.get("origin")
+    host = request.headers.get("host")
     site = request.headers.get("sec-fetch-site")  # older browsers send only the origin
     same_origin = (
         origin is None or origin.rpartition("/")[2] == host

@@ -13,7 +13,8 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 SMALL = 16 << 10  # maximum bytes without authentication
 MOST = 4 << 20  # maximum bytes for a member
-LARGE_AT_ONCE, OF_ONE = 32, 4  # concurrent bodies above `SMALL`: in total, and per member
+LARGE_AT_ONCE = 32  # concurrent bodies above `SMALL`, in total
+OF_ONE = 4  # per member
 SECONDS = 30.0  # for a whole body
 
 
@@ -34,7 +35,9 @@ class BodyLimit:
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return
-        received, complete, sender = 0, False, ""
+        received = 0
+        complete = False
+        sender = ""
         deadline = asyncio.get_running_loop().time() + SECONDS
 
         async def receive_bounded() -> Message:

@@ -36,7 +36,8 @@ class Turns:
         self._seconds = 0.1  # moving average of a request's run time
         self._at_once_each = at_once_each
         self._author_semaphores: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
-        self._most, self._most_each = most, most_each
+        self._most = most
+        self._most_each = most_each
         self._admitted: Counter[str] = Counter()
 
     def __len__(self) -> int:

@@ -48,7 +48,8 @@ from symphony_fl.requests.request import RequestError
 from symphony_fl.requests.skill_cards import cards_of
 
 PATH = "/a2a"
-MOST_TASKS, MOST_TASKS_EACH = 4096, 64  # stored tasks: in total, and per caller
+MOST_TASKS = 4096  # stored tasks in total
+MOST_TASKS_EACH = 64  # per caller
 MAX_MESSAGE = 32 << 10  # bytes; a request has 4,000 characters
 
 

@@ -63,12 +63,15 @@ async def complete(
         raise Refused(
             HTTPStatus.CONFLICT, "messages: the last message must have the role 'user' and must not be empty"
         )
-    name, warnings = chat.model or MODEL, chat.list_warnings()
+    name = chat.model or MODEL
+    warnings = chat.list_warnings()
     if (target := _parse_model(name, gateway)) is None:
         warnings.append(f"model {name!r} not found, so the request was routed; see /v1/models")
-        name, target = MODEL, ("", "")
+        name = MODEL
+        target = ("", "")
     skill, agent = target
-    desk, drafts = gateway.desk, Drafts()
+    desk = gateway.desk
+    drafts = Drafts()
     start, replies = await desk.read(
         caller.did, partial(_find_request, chat.messages, skill, desk.orchestrator)
     )

@@ -134,7 +134,8 @@ async def stream_completion(
         """Return the event that adds `delta` to the choice `index`. `reason` is its finish reason, once it ends."""
         return encode([{"index": index, "delta": delta, "finish_reason": reason}], **fields)
 
-    sent, draft = [""] * n, first
+    sent = [""] * n
+    draft = first
     for index in range(n):
         yield encode_delta(index, {"role": "assistant", "content": ""})
     while draft is not None:

@@ -30,7 +30,8 @@ class ResetArguments:
     def __init__(self, reset: Callable[..., Any], hidden: str) -> None:
         parameters = inspect.signature(reset).parameters.values()
         self._named = [one for one in parameters if one.kind not in (one.VAR_KEYWORD, one.VAR_POSITIONAL)]
-        self._takes_all, self._hidden = any(one.kind is one.VAR_KEYWORD for one in parameters), hidden
+        self._takes_all = any(one.kind is one.VAR_KEYWORD for one in parameters)
+        self._hidden = hidden
         try:
             hints = get_type_hints(reset)
         except (NameError, TypeError):  # a name that only type checkers import, or not a function
@@ -39,7 +40,8 @@ class ResetArguments:
 
     def bind(self, row: Mapping[str, Any], *, pads: bool) -> dict[str, Any]:
         """Return the keyword arguments. With `pads`, a missing column is None. Raises ValueError."""
-        values, rest = {}, dict(row)
+        values = {}
+        rest = dict(row)
         for parameter in self._named:
             if (column := match_name(name := parameter.name, rest)) in rest:
                 values[name] = self._convert(name, rest.pop(column))

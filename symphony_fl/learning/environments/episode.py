@@ -73,9 +73,12 @@ class Episode:
     """
 
     def __init__(self, scenario: Scenario, toolkit: Toolkit) -> None:
-        self.scenario, self.toolkit, self.limits = scenario, toolkit, scenario.limits
+        self.scenario = scenario
+        self.toolkit = toolkit
+        self.limits = scenario.limits
         name = toolkit.route(scenario.row)
-        self.instance, self.signatures = toolkit.take_instance(name), toolkit.signatures[name]
+        self.instance = toolkit.take_instance(name)
+        self.signatures = toolkit.signatures[name]
         self.opening = toolkit.reset(
             self.instance, scenario.row, scenario.seed, self.limits.tool_seconds, pads=scenario.is_request
         )
@@ -87,7 +90,8 @@ class Episode:
         self.messages: list[dict[str, Any]] = []
         shown = scenario.format.escape(self.opening).strip()  # a request replaces a generated task's text
         self.steps: list[Step] = [("user", shown)] if shown and shown in self.prompt else []
-        self.ending, self.reply = "", ""
+        self.ending = ""
+        self.reply = ""
         self.turns = self.calls = self.failures = self.cuts = 0
 
     def choose_detour(self, draw: int) -> list[int]:
@@ -116,7 +120,8 @@ class Episode:
         if ending or (is_call and self.turns >= self.limits.max_turns):
             self.end(ending or "turns")
         elif not is_call:
-            self.ending, self.reply = "reply", turn.text
+            self.ending = "reply"
+            self.reply = turn.text
         return turn
 
     def bind_call(self, call: Call) -> Callable[[], Any]:
@@ -163,7 +168,8 @@ class Episode:
 
     def _describe_result(self, result: Any) -> str:
         """Return a result's text as TRL writes it, cut to `observation_tokens`."""
-        limit, tokenizer = self.limits.observation_tokens, self.scenario.format.tokenizer
+        limit = self.limits.observation_tokens
+        tokenizer = self.scenario.format.tokenizer
         whole = str({"error": str(result)} if isinstance(result, Exception) else result)
         text = whole[: limit * MAX_TOKEN_CHARACTERS].encode(errors="replace").decode()
         ids = tokenizer(text, add_special_tokens=False, split_special_tokens=True)["input_ids"]
@@ -229,7 +235,7 @@ def measure_episodes(episodes: Sequence[Episode]) -> Iterator[tuple[str, float, 
 def answer_calls(turns: Mapping[Episode, Turn], limit: int) -> None:
     """Run the calls of each episode's last turn in order, and show it the results. Episodes advance together."""
     results: dict[Episode, list[tuple[str, Any]]] = {
-        episode: [("unknown", ValueError(turn.problem))] * bool(turn.problem)
+        episode: [("unknown", ValueError(turn.problem))] if turn.problem else []
         for episode, turn in turns.items()
     }
     for position in range(max((len(turn.calls) for turn in turns.values()), default=0)):

@@ -198,7 +198,8 @@ def _import(flag: str, entry: str, source: str) -> ModuleType:
     """Import a file or a module on the worker. A file that an earlier worker imported runs again."""
     if source.endswith(".py") and not Path(source).expanduser().is_file():
         raise ToolkitError(f"{flag} {entry}: there is no file {source}")
-    worker, load = get_worker(), partial(import_source, source)
+    worker = get_worker()
+    load = partial(import_source, source)
     try:
         module = worker.run(load, None)
         if _importers.get(module.__name__, worker) is not worker and source.endswith(".py"):

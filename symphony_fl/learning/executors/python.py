@@ -221,7 +221,10 @@ def _read_lines(
     max_length = 12 * limits.result_chars + _LINE_OVERHEAD  # JSON writes an emoji in 12 characters
     with selectors.DefaultSelector() as selector:
         selector.register(process.stdout, selectors.EVENT_READ)
-        buffer, began, seconds, started = b"", time.monotonic(), START_SECONDS, False
+        buffer = b""
+        began = time.monotonic()
+        seconds = START_SECONDS
+        started = False
         while len(buffer) <= max_length:
             ready = selector.select(max(0.0, began + seconds - time.monotonic()))
             chunk = os.read(process.stdout.fileno(), 65536) if ready else b""
@@ -236,14 +239,17 @@ def _read_lines(
                 return
             for line in complete_lines:
                 yield line
-                started, began, seconds = True, time.monotonic(), min(limits.seconds, allowance.left)
+                started = True
+                began = time.monotonic()
+                seconds = min(limits.seconds, allowance.left)
 
 
 def _read_outcome(line: bytes, limits: PythonLimits) -> Outcome:
     """Parse one result line, which is untrusted because the worker may be compromised. A malformed one is `died`."""
     try:
         message = json.loads(line)
-        error, text = message.get("error", ""), message.get("value", "")
+        error = message.get("error", "")
+        text = message.get("value", "")
         if error or len(text) > limits.result_chars:
             return Outcome(None, str(error)[:80] or "result too long")
         value = ast.literal_eval(text)

@@ -28,10 +28,15 @@ import sys
 from collections.abc import Mapping
 
 _NOBODY = 65534
-_NEW_USER, _NEW_NETWORK = 0x10000000, 0x40000000
-_PR_SET_PDEATHSIG, _PR_SET_SECCOMP, _PR_SET_NO_NEW_PRIVS = 1, 22, 38
+_NEW_USER = 0x10000000
+_NEW_NETWORK = 0x40000000
+_PR_SET_PDEATHSIG = 1
+_PR_SET_SECCOMP = 22
+_PR_SET_NO_NEW_PRIVS = 38
 _FILTER_MODE = 2
-_ALLOW, _EPERM, _KILL = 0x7FFF0000, 0x00050001, 0x80000000
+_ALLOW = 0x7FFF0000
+_EPERM = 0x00050001
+_KILL = 0x80000000
 
 # Machine -> (AUDIT_ARCH, system calls): read write close fstat lseek mmap mprotect munmap brk rt_sigaction
 # rt_sigprocmask rt_sigreturn sched_yield mremap madvise exit gettimeofday sigaltstack futex restart_syscall
@@ -135,7 +140,9 @@ def _set_resource_limits(cpu_seconds: int, memory_bytes: int) -> None:
 
 def _filter_calls(libc: ctypes.CDLL, arch: int, calls: tuple[int, ...]) -> None:
     """Install a seccomp filter that allows these system calls on this architecture. Others fail with EPERM."""
-    load_arch, load_call = (0x20, 0, 0, 4), (0x20, 0, 0, 0)  # words of struct seccomp_data
+    # Words of struct seccomp_data
+    load_arch = (0x20, 0, 0, 4)
+    load_call = (0x20, 0, 0, 0)
     checks = [(0x15, len(calls) - index, 0, call) for index, call in enumerate(calls)]  # equal: jump to ALLOW
     ends = [(0x06, 0, 0, _EPERM), (0x06, 0, 0, _ALLOW)]
     program = [load_arch, (0x15, 1, 0, arch), (0x06, 0, 0, _KILL), load_call, *checks, *ends]

@@ -148,7 +148,8 @@ def parse(query: str) -> Any:
 
 def same_result(gold: Sequence[Row], rows: Sequence[Row], ordered: bool) -> bool:
     """Return whether two results are equal, as lists if ``ordered`` and otherwise as multisets."""
-    expected, actual = canonicalize_rows(gold), canonicalize_rows(rows)
+    expected = canonicalize_rows(gold)
+    actual = canonicalize_rows(rows)
     return expected == actual if ordered else Counter(expected) == Counter(actual)
 
 

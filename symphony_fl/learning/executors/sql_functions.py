@@ -150,7 +150,9 @@ def _translate_set(pattern: str, start: int) -> tuple[str, int]:
     end = pattern.find("]", begin + 1)  # a leading ] is a member of the set
     if end < 0:
         return "(?!)", len(pattern)
-    members, before, index = "", "", begin
+    members = ""
+    before = ""
+    index = begin
     while index < end:
         char = pattern[index]
         if char == "-" and before and index + 1 < end:
@@ -158,7 +160,8 @@ def _translate_set(pattern: str, start: int) -> tuple[str, int]:
             members += f"{re.escape(before)}-{re.escape(pattern[index])}" if before <= pattern[index] else ""
             before = ""
         else:
-            members, before = members + re.escape(char), char
+            members = members + re.escape(char)
+            before = char
         index += 1
     return f"[{'^' if begin > start else ''}{members}]", end + 1
 

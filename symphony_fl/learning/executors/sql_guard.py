@@ -80,7 +80,8 @@ class Guard:
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
-        self._deadline, self._limits = 0.0, SqlLimits()
+        self._deadline = 0.0
+        self._limits = SqlLimits()
         tables = connection.execute(
             "SELECT name FROM sqlite_master WHERE type IN ('table', 'view')"
         ).fetchall()
@@ -114,7 +115,8 @@ class Guard:
         """
         if backwards:
             self._execute_trusted("PRAGMA reverse_unordered_selects = ON")
-        self._deadline, self._limits = time.monotonic() + limits.seconds, limits
+        self._deadline = time.monotonic() + limits.seconds
+        self._limits = limits
         self._connection.set_progress_handler(self._is_late, _PROGRESS_INTERVAL)
         try:
             cursor = self._connection.execute(sql)

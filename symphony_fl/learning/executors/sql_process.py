@@ -87,7 +87,8 @@ class SqlProcess:
         if self._process is not None:
             end(self._process)
         self._process = None
-        self._scripts, self._forget = [], []
+        self._scripts = []
+        self._forget = []
 
     def hold(self, files: Sequence[File]) -> None:
         """Register files for the worker to open at its next start, and kill the current worker if any is new.
@@ -182,7 +183,8 @@ class SqlProcess:
             self._scripts = [key for key in self._scripts if key != script] + [script]
             self._forget += self._scripts[:-_SCRIPTS]
             del self._scripts[:-_SCRIPTS]
-        forget, self._forget = self._forget, []
+        forget = self._forget
+        self._forget = []
         return {
             "database": self._keys[source] if isinstance(source, File) else script,
             "script": None if is_loaded else source,
@@ -279,7 +281,8 @@ def _receive(worker: subprocess.Popen[bytes], max_bytes: int, deadline: float) -
         With reason `died`, if the frame exceeds ``max_bytes`` or is followed by more data.
     """
     assert worker.stdout is not None
-    buffer, frame_size = bytearray(), 4
+    buffer = bytearray()
+    frame_size = 4
     while len(buffer) < frame_size:
         _wait_ready(worker.stdout.fileno(), select.POLLIN, deadline)
         chunk = os.read(worker.stdout.fileno(), 1 << 16)

@@ -34,7 +34,10 @@ from symphony_fl.learning.skipped import PromptTooLong
 from symphony_fl.learning.tasks.task_sampler import Sampler
 
 _STREAM = 0x4642  # separates this learner's random stream from others drawn from the same seed
-_JUDGE, _OPTIMIZER = "judge/", "lessons/"  # prefixes of state keys
+
+# Prefixes of state keys
+_JUDGE = "judge/"
+_OPTIMIZER = "lessons/"
 
 
 class Algorithm(Protocol):
@@ -125,7 +128,8 @@ class TaughtLearner:
         report = self.learner.improve(round, steps)
         if not self.lessons.due(round):
             return report
-        meter, used = Meter(), 0
+        meter = Meter()
+        used = 0
         store = self.open_store()
         try:
             for index, algorithm in enumerate(self.algorithms):
@@ -207,6 +211,7 @@ class TaughtLearner:
         if not rows or not plan.kl:
             return None
         tasks = self.rehearsed.sample(rows * plan.steps, round, index)
-        form, base = self.gradient.settings.form, self.gradient.policy.base
+        form = self.gradient.settings.form
+        base = self.gradient.policy.base
         prompts = [form.prompt(base, task) for task in self.gradient.readable(tasks, Meter())]
         return Rehearsal(self.gradient, reference, prompts, rows, plan.kl, seed) if prompts else None

@@ -26,7 +26,8 @@ def score_replies(
     policy: Policy, form: TaskForm, texts: Sequence[tuple[str, str]]
 ) -> tuple[np.ndarray, np.ndarray]:
     """Return the log-probability and the token count of each reply in (prompt, reply) texts, both [B]."""
-    forward, rows = policy.forward(train=False), encode_replies(policy.base, form, texts)
+    forward = policy.forward(train=False)
+    rows = encode_replies(policy.base, form, texts)
     with torch.no_grad():
         logprobs = torch.cat([part.logprobs(forward).sum(dim=1) for part in rows.split(forward, "score")])
     return logprobs.cpu().numpy(), rows.completion_mask.sum(dim=1).cpu().numpy()

@@ -70,7 +70,8 @@ def encode_replies(base: Base, form: TaskForm, texts: Sequence[tuple[str, str]])
     for text, reply in texts:
         prompt = render_prompt(base, form, text)
         if prompt.whole:
-            prompt, reply = replace(prompt, stop=()), fit_reasoning(prompt, re.sub(r"\A (?=\S)", "", reply))
+            reply = fit_reasoning(prompt, re.sub(r"\A (?=\S)", "", reply))
+            prompt = replace(prompt, stop=())
         elif isinstance(text, SkillText) or prompt.text != text:
             if reply[:1].strip() and prompt.text[-1:].strip():  # the reply continues the prompt's last line
                 reply = ending(base.tokenizer, [" "]) + reply

@@ -116,10 +116,13 @@ def elicit_preferences(
     if not candidates:
         return 0, 0
     features = [agent.compute_features(prompt, provenance.domain, answers) for prompt, answers in candidates]
-    selector, shown, stored = PairSelector(features, rng), 0, 0
+    selector = PairSelector(features, rng)
+    shown = 0
+    stored = 0
     while shown < count and (selected := selector.select_pair()):
         prompt, answers = candidates[selected[0]]
-        first, second = answers[selected[1]], answers[selected[2]]
+        first = answers[selected[1]]
+        second = answers[selected[2]]
         choice = ask(Pair(prompt, first, second))
         shown += 1
         if choice is None:
@@ -140,7 +143,8 @@ def screen_judge(store: FeedbackStore, judge: PairwiseJudge) -> None:
         for record in store.draw(["demonstration"], QUESTIONS, rng, held_out=held_out)
     ]
     pairs, truth = build_known_pairs(ideals(record.content for record in records[:QUESTIONS]))
-    verdicts, sides = [], []
+    verdicts = []
+    sides = []
     for pair, side in zip(pairs, truth, strict=True):
         with suppress(PromptTooLong):
             verdicts += judge.compare([pair])
@@ -163,7 +167,8 @@ def list_unjudged(store: FeedbackStore) -> list[tuple[Demonstration, str]]:
     newest: dict[tuple[str, str], Demonstration] = {}
     judged = set()
     for record in store:
-        content, provenance = record.content, record.provenance
+        content = record.content
+        provenance = record.provenance
         if isinstance(content, Demonstration):
             newest[content.prompt, provenance.domain] = content
         elif isinstance(content, Judged) and provenance.role == "judge" and not provenance.giver:

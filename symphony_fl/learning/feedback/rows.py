@@ -126,7 +126,8 @@ class FeedbackRow:
         side = value.strip().upper() if isinstance(value, str) else ""
         if side not in ("A", "B"):
             raise RecordError(f"{name} = {shown(value)}: must be 'A' or 'B'")
-        first, second = self._take_text("response_A"), self._take_text("response_B")
+        first = self._take_text("response_A")
+        second = self._take_text("response_B")
         chosen, rejected = (first, second) if side == "A" else (second, first)
         return Preference(self._take_prompt(), chosen, rejected, self._take_optional("rationale"))
 
@@ -135,7 +136,8 @@ class FeedbackRow:
 
         The prompt is their shared conversation, or else the prompt column, or else their common prefix of whole words.
         """
-        (history, chosen), (other, rejected) = self._take_reply("chosen"), self._take_reply("rejected")
+        history, chosen = self._take_reply("chosen")
+        other, rejected = self._take_reply("rejected")
         if history != other:
             raise RecordError("chosen and rejected: must have the same messages before the final reply")
         if not history and (split := _split_transcripts(chosen, rejected)):
@@ -227,7 +229,8 @@ class FeedbackRow:
 
     def _read_task(self) -> list[Content]:
         """Parse a Label Studio task into one preference per annotation that selects a side, or raise `RecordError`."""
-        data, annotations = self._values["data"], self._values["annotations"]
+        data = self._values["data"]
+        annotations = self._values["annotations"]
         del self._unused["data"], self._unused["annotations"]
         if not isinstance(data, dict) or not {"prompt", "answer1", "answer2"} <= data.keys():
             raise RecordError("data: must contain prompt, answer1 and answer2")

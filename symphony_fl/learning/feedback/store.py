@@ -37,7 +37,8 @@ from symphony_fl.learning.tasks.task_sampler import is_reserved
 FILE = "feedback.sqlite"  # in an agent's state directory; on a device, next to its key and shared by all runs
 FORMAT = 1  # PRAGMA user_version of the file
 MAX_GUIDES = 1_000  # per file, including old revisions, because every question scans them
-_BATCH, _BATCH_TEXT = 5_000, 8_000_000  # maximum records and characters per transaction
+_BATCH = 5_000  # maximum records per transaction
+_BATCH_TEXT = 8_000_000  # maximum characters per transaction
 _CACHE_KIB = 65_536  # keeps index pages in memory, because digests arrive in random order
 _SCHEMA = f"""
 CREATE TABLE record (
@@ -270,14 +271,16 @@ def batches(records: Iterable[Record]) -> Iterator[list[Record]]:
         length += content_length(record.content)
         if len(batch) == _BATCH or length > _BATCH_TEXT:
             yield batch
-            batch, length = [], 0
+            batch = []
+            length = 0
     if batch:
         yield batch
 
 
 def _to_row(record: Record) -> tuple[str, bool, bytes, str, str, str, int, str, bool, bytes]:
     """Convert a record to a `record` table row without its id. The prompt decides whether it is held out."""
-    content, provenance = record.content, record.provenance
+    content = record.content
+    provenance = record.provenance
     values = _JSON.encode([getattr(content, name) for name in content.__match_args__])
     return (
         content.kind,

@@ -142,7 +142,8 @@ def records_of(
     counts : is updated, except for `read` and `new`.
     private_key : signs the records that name no author.
     """
-    counts, layout = counts or Counts(), layout or Layout()
+    counts = counts or Counts()
+    layout = layout or Layout()
     for part, row_number, row in _stream_rows(path, layout, counts.notes):
         where = f"{part.name}, row {row_number}" if part.name else f"row {row_number}"
         try:

@@ -53,7 +53,8 @@ class _Case:
 
         The confidence is the mean over all judges asked, with 0 for dissenters.
         """
-        preferred, consulted = self.prevailing, list(self.opinions)
+        preferred = self.prevailing
+        consulted = list(self.opinions)
         if self.final is not None:
             preferred = self.final.preferred if self.final.preferred in self.votes else "tie"
             consulted.append(self.final)
@@ -109,7 +110,8 @@ class CollabEval:
 
     def _discuss(self, cases: Sequence[_Case], round: int) -> None:
         """Run one round, in which every judge reads the others' previous opinions and decides again."""
-        pairs, before = [case.pair for case in cases], [case.votes for case in cases]
+        pairs = [case.pair for case in cases]
+        before = [case.votes for case in cases]
         for index, judge in enumerate(self.panel):
             rng = np.random.default_rng([self.seed, _STREAM, round, index])
             others = [_shuffle_opinions(votes[:index] + votes[index + 1 :], rng) for votes in before]

@@ -88,11 +88,11 @@ def agreed(straight: Generated, swapped: Generated, liking: float) -> Comparison
     liking : the position bias, as log-odds of A for identical answers.
     """
     tokens = straight.tokens + swapped.tokens
-    first, second = (
-        _compute_log_odds(straight) - liking,
-        liking - _compute_log_odds(swapped),
-    )  # log-odds of the pair's answer A
-    weaker, flipped = min(abs(first), abs(second)), (first > 0) != (second > 0)
+    # Both are log-odds of the pair's answer A.
+    first = _compute_log_odds(straight) - liking
+    second = liking - _compute_log_odds(swapped)
+    weaker = min(abs(first), abs(second))
+    flipped = (first > 0) != (second > 0)
     if flipped or weaker < MARGIN:
         return Comparison("tie", _sigmoid(weaker), tokens, flipped=flipped)
     return Comparison("A" if first > 0 else "B", (_sigmoid(abs(first)) + _sigmoid(abs(second))) / 2, tokens)

@@ -70,7 +70,8 @@ def cohen_kappa(first: Sequence[Hashable], second: Sequence[Hashable]) -> float:
             f"kappa needs two non-empty label lists of equal length, got {len(first)} and {len(second)}"
         )
     observed = sum(a == b for a, b in zip(first, second, strict=True)) / len(first)
-    left, right = Counter(first), Counter(second)
+    left = Counter(first)
+    right = Counter(second)
     expected = sum(left[label] * right[label] for label in left) / len(first) ** 2
     return 1.0 if expected == 1 else (observed - expected) / (1 - expected)
 

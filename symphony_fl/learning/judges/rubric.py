@@ -93,7 +93,8 @@ def _combine_scales(rising: Generated, falling: Generated) -> tuple[float, float
     Disagreement between the two lowers the confidence.
     """
     most = len(GRADES) - 1
-    first, second = (int(rising.text) - 1) / most, 1 - (int(falling.text) - 1) / most
+    first = (int(rising.text) - 1) / most
+    second = 1 - (int(falling.text) - 1) / most
     confidence = (rising.confidence + falling.confidence) / 2
     return (first + second) / 2, confidence * (1 - abs(first - second))
 

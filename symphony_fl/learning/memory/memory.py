@@ -110,7 +110,8 @@ class Memory:
         other_rounds = sorted({episode.round for episode in episodes} - {round})
         if other_rounds:
             raise ValueError(f"round = {round}: some episodes belong to round {other_rounds[0]}")
-        newest, size = self.newest(), len(self)
+        newest = self.newest()
+        size = len(self)
         if round <= newest:
             raise ValueError(
                 f"round = {round}: must be above {newest}, the newest recorded; rewind to repeat it"
@@ -298,7 +299,8 @@ def evictions(sizes: Mapping[int, int], capacity: int) -> dict[int, int]:
     ``sizes`` holds the episode count of each (skill, difficulty) cell. Among cells of equal size, the last loses
     first. Cells that lose nothing are omitted.
     """
-    level, budget = max(sizes.values(), default=0), capacity
+    level = max(sizes.values(), default=0)
+    budget = capacity
     for left, size in zip(range(len(sizes), 0, -1), sorted(sizes.values()), strict=True):
         if size * left > budget:  # trim this cell and all larger ones to one level
             level = budget // left

@@ -23,7 +23,8 @@ def format_target(tokenizer: Tokenizer, prompt: Prompt, answer: str) -> str:
     answer = answer.strip()
     if prompt.prefill and answer.startswith(prompt.prefill):
         return answer.removeprefix(prompt.prefill)
-    target, last = fit_reasoning(prompt, answer), prompt.text[-1:]
+    target = fit_reasoning(prompt, answer)
+    last = prompt.text[-1:]
     continues_line = bool(re.match(r"[\w:,.!?]", last)) if prompt.prefill else not prompt.whole
     needs_space = continues_line and not last.isspace() and not target[:1].isspace()
     return (ending(tokenizer, [" "]) if needs_space else "") + target
@@ -36,7 +37,8 @@ def fit_reasoning(prompt: Prompt, reply: str) -> str:
     reply has none, the block is left empty.
     """
     tail = prompt.text.rstrip()
-    is_opened, is_closed = reply.startswith(THINK_START), THINK_END in reply
+    is_opened = reply.startswith(THINK_START)
+    is_closed = THINK_END in reply
     if tail.endswith(THINK_START) or prompt.prefill.rfind(THINK_START) > prompt.prefill.rfind(THINK_END):
         if is_opened:
             return reply.removeprefix(THINK_START).lstrip("\n" if prompt.text.endswith("\n") else "")

@@ -82,7 +82,8 @@ class TaskForm:
         prompt = self._render_row(base, self.add_context(skill.chat(task), history))
         if not isinstance(skill, PromptAnswer):
             return prompt
-        text, prefill = prompt.text, task.example.prefill if task.example else ""
+        text = prompt.text
+        prefill = task.example.prefill if task.example else ""
         if prefill:
             prefill = with_plain_text(
                 prefill, (token for token in _list_special(base) if token not in MARKERS)
@@ -113,7 +114,8 @@ class TaskForm:
         A missing BOS token is added. Only a file's own rows qualify: requests and proposals are always escaped and
         rendered.
         """
-        skill, row = get_skill(task.skill), task.example
+        skill = get_skill(task.skill)
+        row = task.example
         if not (self.chat and isinstance(skill, PromptAnswer) and skill.layout == "auto"):
             return ""
         if row is None or row.messages or row.prompt != task.prompt or not _TAG.match(row.prompt):

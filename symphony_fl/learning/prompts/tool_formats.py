@@ -67,7 +67,8 @@ class ToolFormat:
     is_native = False
 
     def __init__(self, tokenizer: Any, thinking: bool) -> None:
-        self.tokenizer, self._thinking = tokenizer, thinking
+        self.tokenizer = tokenizer
+        self._thinking = thinking
 
     @cached_property
     def end_ids(self) -> tuple[int, ...]:
@@ -81,7 +82,8 @@ class ToolFormat:
         """Return the messages and the template's `tools` argument that offer these tools."""
         offer = "\n".join([INSTRUCTION, *map(_describe_tool, tools)])
         if messages[0]["role"] == "system":
-            offer, messages = f"{messages[0]['content']}\n\n{offer}", messages[1:]
+            offer = f"{messages[0]['content']}\n\n{offer}"
+            messages = messages[1:]
         return [{"role": "system", "content": offer}, *messages], None
 
     def read_turn(self, ids: Sequence[int], before: Sequence[int], tools: Sequence[Signature]) -> Turn:
@@ -144,10 +146,12 @@ class ToolFormat:
         With `plain`, a reply and a user's message take the place of the call and its results.
         """
         if plain or not self.is_native:
-            turn, following = Turn(_PROBE), ToolFormat._build_results(self, results)
+            turn = Turn(_PROBE)
+            following = ToolFormat._build_results(self, results)
         else:
             call = {"name": results[0][0], "arguments": {"value": _PROBE}}  # some templates allow only one
-            turn, following = Turn("", [call]), self._build_results(results)
+            turn = Turn("", [call])
+            following = self._build_results(results)
         start = [_USER, self._build_message(turn)]
         closing, whole = (
             self._encode(self._render(messages, is_open=messages is not start).partition(_PROBE)[2])
@@ -182,8 +186,10 @@ class NativeFormat(ToolFormat):
     def read_turn(self, ids: Sequence[int], before: Sequence[int], tools: Sequence[Signature]) -> Turn:
         from trl.chat_template_utils import parse_response
 
-        written, text = self.tokenizer.decode(ids), decode_texts(self.tokenizer, [ids])[0]
-        text, calls = text.rpartition(THINK_END)[2].strip(), []
+        written = self.tokenizer.decode(ids)
+        text = decode_texts(self.tokenizer, [ids])[0]
+        text = text.rpartition(THINK_END)[2].strip()
+        calls = []
         with suppress(Exception):  # the parsers raise many kinds of error for malformed text
             if getattr(self.tokenizer, "response_template", None):
                 message = parse_response(
@@ -192,7 +198,8 @@ class NativeFormat(ToolFormat):
                 calls = [call.get("function", call) for call in message.get("tool_calls") or ()]
                 content = message["content"].strip()
             else:
-                calls, content = find_calls(text) or [], text.partition(CALL_START)[0].strip()
+                calls = find_calls(text) or []
+                content = text.partition(CALL_START)[0].strip()
             json.dumps(calls, ensure_ascii=False).encode()
             if calls and all(isinstance(call["arguments"], dict) for call in calls):
                 return Turn(
@@ -223,10 +230,12 @@ class NativeFormat(ToolFormat):
         system, tools = split_tools(messages[0]["content"]) if messages[0]["role"] == "system" else ("", [])
         if not tools:
             return list(messages), []
-        converted, names = [{"role": "system", "content": system}] * bool(system), list[str]()
+        converted = [{"role": "system", "content": system}] if system else []
+        names: list[str] = []
         for message in messages[1:]:
             if message["role"] == "assistant" and (turn := _read_text(message["content"])).calls:
-                names, message = [call["name"] for call in turn.calls], self._build_message(turn)
+                names = [call["name"] for call in turn.calls]
+                message = self._build_message(turn)
             elif message["role"] == "tool":
                 (message,) = self._build_results([(names.pop(0) if names else "tool", message["content"])])
             converted.append(message)
@@ -297,10 +306,11 @@ def format_call(call: Call) -> str:
 def _describe_tool(tool: Signature) -> str:
     """Return one line with a tool's parameters and descriptions."""
     parameters: Mapping[str, Any] = tool["parameters"]["properties"]
-    declared = [
-        f"{name}: {_describe_type(schema)}" + " = ..." * (name not in tool["parameters"].get("required", ()))
-        for name, schema in parameters.items()
-    ]
+    required = tool["parameters"].get("required", ())
+    declared = []
+    for name, schema in parameters.items():
+        default = "" if name in required else " = ..."
+        declared.append(f"{name}: {_describe_type(schema)}{default}")
     notes = [f"{name}: {one['description']}" for name, one in parameters.items() if one.get("description")]
     return " ".join(f"{tool['name']}({', '.join(declared)}): {tool['description']} {' '.join(notes)}".split())
 

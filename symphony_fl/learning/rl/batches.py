@@ -95,7 +95,8 @@ def pieces(kinds: Sequence[int], most: int) -> Iterator[slice]:
     for row, kind in enumerate(kinds):
         if kind not in seen and len(seen) == most:
             yield slice(start, row)
-            start, seen = row, set()
+            start = row
+            seen = set()
         seen.add(kind)
     if kinds:
         yield slice(start, len(kinds))
@@ -145,7 +146,8 @@ class TextRows:
     def logprobs_apart(self, forward: BudgetedForward) -> torch.Tensor:
         """Return `logprobs` from a single pass in which rows share no computation, as per-record gradients need."""
         states = read_whole_rows(forward, self.tokens)[:, :-1]
-        ids, mask = self.completion_ids, self.completion_mask
+        ids = self.completion_ids
+        mask = self.completion_mask
         chunk = plan_memory(forward.shape, sum(self.tokens.widths)).chunk_tokens
         chosen = score_states(
             forward, states, ids, mask, gather_logprobs, ids.numel() if forward.trains_head else chunk

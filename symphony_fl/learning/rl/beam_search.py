@@ -48,9 +48,13 @@ class Search:
         ends: Collection[int],
         observe: Callable[[list[int]], bool] | None = None,
     ) -> None:
-        self.tokenizer, self.prompt, self.ends, self.observe = tokenizer, prompt, ends, observe
+        self.tokenizer = tokenizer
+        self.prompt = prompt
+        self.ends = ends
+        self.observe = observe
         self.width = prompt.vote.candidates if prompt.vote else 1
-        self.live, self.ended = [Beam()], list[Beam]()
+        self.live = [Beam()]
+        self.ended: list[Beam] = []
 
     def advance(
         self, first: int, tokens: list[list[int]], logprobs: list[list[float]], is_last: bool
@@ -72,10 +76,12 @@ class Search:
         if not self.live + self.ended:
             self._add(options[0], is_checked=False)
         if (self.observe and self.observe(list(max(self.live + self.ended).ids))) or is_last:
-            self.live, self.ended = [], self.ended or self.live
+            self.ended = self.ended or self.live
+            self.live = []
 
     def _add(self, beam: Beam, *, is_checked: bool) -> None:
-        text, vote = decode_texts(self.tokenizer, [list(beam.ids)])[0], self.prompt.vote
+        text = decode_texts(self.tokenizer, [list(beam.ids)])[0]
+        vote = self.prompt.vote
         has_ended = beam.ids[-1] in self.ends or is_stopped(text, self.prompt.stop)
         if not (is_checked and vote) or vote.allows(reopen_thoughts(self.prompt.text, text), has_ended):
             (self.ended if has_ended else self.live).append(beam)
@@ -106,7 +112,10 @@ def _group_by_prefix(texts: Sequence[str]) -> list[list[int]]:
             groups.append([])
         groups[-1].append(row)
     rest = [row for group in groups if len(group) < MIN_GROUP for row in group]
-    return [group for group in groups if len(group) >= MIN_GROUP] + [rest] * bool(rest)
+    merged = [group for group in groups if len(group) >= MIN_GROUP]
+    if rest:
+        merged.append(rest)
+    return merged
 
 
 def _run_batch(forward: Forward, searches: Sequence[Search], tokens: Tokens) -> None:
@@ -115,7 +124,9 @@ def _run_batch(forward: Forward, searches: Sequence[Search], tokens: Tokens) -> 
         top = logits[:, -1].log_softmax(dim=1).topk(min(CHECKED_TOKENS, logits.shape[2]))
         if not top.values[:, 0].isfinite().all():
             raise LogitsNotFinite("the model's logits are not finite")
-        ids, logprobs, first = top.indices.tolist(), top.values.tolist(), 0
+        ids = top.indices.tolist()
+        logprobs = top.values.tolist()
+        first = 0
         for search in searches:
             if count := len(search.live):
                 search.advance(first, ids, logprobs, not remaining)

@@ -27,7 +27,8 @@ class BatchReader:
     """The cache of a batch of growing token sequences, by row."""
 
     def __init__(self, forward: Forward, padding: int) -> None:
-        self._forward, self._padding = forward, padding
+        self._forward = forward
+        self._padding = padding
         self._states: dict[int, int] = {}  # each row's row of the cache
         self.width = 0
 
@@ -36,7 +37,8 @@ class BatchReader:
         distinct = self._assign({row: tuple(ids) for row, ids in sequences.items()})
         ids, mask = (one.to(self._forward.device) for one in left_padded(distinct, self._padding))
         logits, self._cache, self._mask = read_prompts(self._forward, ids, mask)
-        self._logits, self.width = logits[:, -1], self._mask.shape[1]
+        self._logits = logits[:, -1]
+        self.width = self._mask.shape[1]
 
     def extend(self, tokens: Mapping[int, Sequence[int]]) -> None:
         """Read further tokens of the rows. A row without tokens waits, and one that is not listed is dropped."""
@@ -75,7 +77,8 @@ def play_episodes(
 
     A turn ends at a token in `ends`. `is_late` tells whether to abandon an episode, by its index.
     """
-    reader, allows_gaps = BatchReader(forward, padding), getattr(forward, "allows_gaps", False)
+    reader = BatchReader(forward, padding)
+    allows_gaps = getattr(forward, "allows_gaps", False)
     longest = max(len(episode.prompt_ids) for episode in episodes)
     limit = uniforms_BT.shape[1]
     unread: dict[int, list[int]] = {}
@@ -85,7 +88,9 @@ def play_episodes(
         else:  # also closes the gaps once they exceed the memory plan
             reader.restart({row: [*episode.prompt_ids, *episode.ids] for row, episode in active.items()})
         written: dict[int, tuple[list[int], list[float]]] = {row: ([], []) for row in active}
-        turns, writing, lengths = {}, list(active), {}
+        turns = {}
+        writing = list(active)
+        lengths = {}
         starts = {
             row: episode.choose_detour(int(uniforms_BT[row, -1]))
             for row, episode in active.items()
@@ -98,13 +103,20 @@ def play_episodes(
             if not logprobs.isfinite().all():
                 raise LogitsNotFinite("the model's logits are not finite")
             for row, token, logprob in zip(writing, tokens.tolist(), logprobs.tolist(), strict=True):
-                episode, (ids, scores) = active[row], written[row]
+                episode = active[row]
+                ids, scores = written[row]
                 ids.append(token)
                 scores.append(logprob)
                 is_full = len(episode.ids) + len(ids) >= limit or (is_late is not None and is_late(row))
                 if token in ends or is_full or len(ids) >= episode.limits.turn_tokens:
-                    ending = "" if token in ends else "tokens" if is_full else "turn_tokens"
-                    turns[row], lengths[row] = episode.add_turn(ids, scores, ending), len(episode.ids)
+                    if token in ends:
+                        ending = ""
+                    elif is_full:
+                        ending = "tokens"
+                    else:
+                        ending = "turn_tokens"
+                    turns[row] = episode.add_turn(ids, scores, ending)
+                    lengths[row] = len(episode.ids)
             if writing := [row for row in writing if row not in turns]:
                 waiting = [row for row in turns if allows_gaps and not active[row].ending]
                 reader.extend({row: written[row][0][-1:] for row in writing} | {row: [] for row in waiting})

@@ -206,8 +206,11 @@ class GRPO:
         self, tasks: Sequence[Task], rollout: Rollout, global_step: int, meter: Meter
     ) -> tuple[Scored, torch.Tensor]:
         """Return the groups with their advantages, and their scores [N, G]. Record the metrics."""
-        policy, base, settings = self.gradient.digest(), self.gradient.policy.base, self.settings
-        limit, end_ids = settings.max_new_tokens, (base.tokenizer.eos_token_id, *base.end_ids)
+        policy = self.gradient.digest()
+        base = self.gradient.policy.base
+        settings = self.settings
+        limit = settings.max_new_tokens
+        end_ids = (base.tokenizer.eos_token_id, *base.end_ids)
         with meter.clock("score"):
             rewards_NG, scores_NG = score_groups(
                 tasks, rollout.texts, rollout.list_completion_ids(), global_step
@@ -220,7 +223,8 @@ class GRPO:
             if settings.explore:
                 rows_NG = select_groups(rewards_NG, settings.samples)
                 rollout = rollout.select(rows_NG.flatten().tolist())
-                rewards_NG, scores_NG = rewards_NG.take(rows_NG), scores_NG.take(rows_NG)
+                rewards_NG = rewards_NG.take(rows_NG)
+                scores_NG = scores_NG.take(rows_NG)
                 meter.add("sampled/explored", float((rewards_NG != sampled_NG).sum()), len(tasks))
             truncated_NG = torch.tensor(rollout.find_unfinished(limit, end_ids)).view_as(rewards_NG)
             penalized_NG = rewards_NG - settings.truncation_penalty * truncated_NG

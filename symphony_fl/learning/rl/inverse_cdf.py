@@ -37,10 +37,8 @@ def draw_tokens(logprobs: torch.Tensor, uniforms: np.ndarray | torch.Tensor) -> 
 
 def _multiply_fixed_point(fraction: torch.Tensor, total: torch.Tensor) -> torch.Tensor:
     """Return ``fraction`` * ``total`` / 2^53, less than 3 too low. Splitting both keeps the products within int64."""
-    high, low, total_high, total_low = (
-        fraction >> 27,
-        fraction & (2**27 - 1),
-        total >> 26,
-        total & (2**26 - 1),
-    )
+    high = fraction >> 27
+    low = fraction & (2**27 - 1)
+    total_high = total >> 26
+    total_low = total & (2**26 - 1)
     return high * total_high + (high * total_low >> 26) + (low * total_high >> 27)

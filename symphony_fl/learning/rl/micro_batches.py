@@ -88,14 +88,15 @@ def split_rows(
     row_keys = distinct_rows(*tokens)[1].tolist() if shares and mode != "sample" else list(range(count))
     shares_prompts = shares and getattr(forward, "forks_cache", True)
     prompt_keys = distinct_rows(*tokens[:2])[1].tolist() if shares_prompts else row_keys
-    prompt_lengths, lengths = (
-        tokens.prompt_mask.sum(dim=1).tolist(),
-        tokens.completion_mask.sum(dim=1).tolist(),
-    )
+    prompt_lengths = tokens.prompt_mask.sum(dim=1).tolist()
+    lengths = tokens.completion_mask.sum(dim=1).tolist()
 
     def find_end(start: int) -> int:
         """Return the exclusive end of the micro-batch at `start`. If memory runs out, prefer a prompt boundary."""
-        prompts, rows, widths, boundary = set(), set(), (0, 0), 0
+        prompts = set()
+        rows = set()
+        widths = (0, 0)
+        boundary = 0
         for row in range(start, count):
             if row > start and prompt_keys[row] != prompt_keys[row - 1]:
                 boundary = row

@@ -208,7 +208,8 @@ class PolicyGradient:
 
         Groups stay together, longest first, to minimize padding.
         """
-        rollout, mask = scored.rollout, scored.rollout.completion_mask
+        rollout = scored.rollout
+        mask = scored.rollout.completion_mask
         advantages_B = scored.advantages.to(mask.device)
         anchor = scored.anchor or (Anchor(self.settings.kl) if self.settings.kl > 0 else None)
         rows = ((advantages_B != 0) | (anchor is not None)).nonzero().squeeze(1)
@@ -279,7 +280,8 @@ class PolicyGradient:
         """Return the mask [B, T] of the tokens whose importance ratio is clipped or truncated."""
         if self.settings.ratio == "truncated":
             return log_ratios > math.log(self.settings.ratio_cap)
-        low, high = 1 - self.settings.clip_low, 1 + self.settings.clip_high
+        low = 1 - self.settings.clip_low
+        high = 1 + self.settings.clip_high
         return (log_ratios.exp() < low) | (log_ratios.exp() > high)
 
     def _compute_logprobs(self, part: Batch) -> torch.Tensor:

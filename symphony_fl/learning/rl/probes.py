@@ -70,7 +70,8 @@ class Probes:
     ) -> dict[str, tuple[float, int]]:
         """Propose or draw the round's tasks and score one answer to each. Unlike `probe`, propagate a step's errors."""
         sequence = np.random.SeedSequence([self.seed, _STREAM, round])
-        rng, seeds = np.random.default_rng(sequence), sequence.generate_state(2)
+        rng = np.random.default_rng(sequence)
+        seeds = sequence.generate_state(2)
         skills = [get_skill(name) for name in self.turn(round)]
         tasks = (
             self._propose_tasks(gradient, skills, int(seeds[0]))

@@ -29,7 +29,8 @@ def score_completions(
     for name in dict.fromkeys(task.skill for task in tasks):
         skill = get_skill(name)
         rows = [row for row, task in enumerate(tasks) if task.skill == name]
-        own_tasks, own_texts = [tasks[row] for row in rows], [texts[row] for row in rows]
+        own_tasks = [tasks[row] for row in rows]
+        own_texts = [texts[row] for row in rows]
         if isinstance(skill, PromptAnswer):
             own_ids = None if ids is None else [ids[row] for row in rows]
             rewards[rows], scores[rows] = skill.score(own_tasks, own_texts, own_ids, step)

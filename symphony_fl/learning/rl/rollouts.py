@@ -42,13 +42,15 @@ def rebuilt(
     base: Base, prompts: Sequence[Prompt], lengths: np.ndarray, ids: np.ndarray, logprobs: np.ndarray
 ) -> Rollout:
     """Rebuild a `Rollout` exactly from the arrays of `flat_completions` and the prompts of its B rows."""
-    tokenizer, device = base.tokenizer, base.device
+    tokenizer = base.tokenizer
+    device = base.device
     prompt_ids, prompt_mask, source_B = encode_prompts(tokenizer, prompts, device)
     counts = torch.from_numpy(lengths)
     mask = torch.arange(int(counts.max())).unsqueeze(0) < counts.unsqueeze(1)  # [B, T]
     completion_ids = torch.full(mask.shape, tokenizer.pad_token_id, dtype=torch.int64)
     recorded = torch.zeros(mask.shape, dtype=torch.float32)
-    completion_ids[mask], recorded[mask] = torch.from_numpy(ids), torch.from_numpy(logprobs)
+    completion_ids[mask] = torch.from_numpy(ids)
+    recorded[mask] = torch.from_numpy(logprobs)
     return Rollout(
         prompt_ids[source_B],
         prompt_mask[source_B],
@@ -97,13 +99,15 @@ def check_sampled(
     """
     uniforms_BT = uniforms(len(rollout.completion_mask), max_new_tokens, temperature, seed).numpy()
     forward = policy.forward(train=False)
-    logprob_error, cdf_error = 0.0, 0.0
+    logprob_error = 0.0
+    cdf_error = 0.0
     tokens = Tokens(rollout.prompt_ids, rollout.prompt_mask, rollout.completion_ids, rollout.completion_mask)
     for rows in split_rows(forward, tokens, "score", max_rows=rows_per_pass):
         part = tokens.select(rows)
         with torch.no_grad():
             values = score_tokens(forward, part, partial(_locate_tokens, part.completion_ids, temperature))
-        mask, width = part.completion_mask.bool().cpu().numpy(), part.widths[1]
+        mask = part.completion_mask.bool().cpu().numpy()
+        width = part.widths[1]
         chosen, below, above = values.cpu().numpy()[mask].T
         points = uniforms_BT[rows, :width][mask]
         recorded = rollout.logprobs[rows, :width].cpu().numpy()[mask]
@@ -119,7 +123,8 @@ def _locate_tokens(
     tokens = ids.flatten()[indices].unsqueeze(1)
     logprobs = torch.log_softmax(logits / temperature, dim=1)
     cumulative = accumulate_probabilities(logprobs)
-    chosen, above = logprobs.gather(1, tokens), cumulative.gather(1, tokens) / cumulative[:, -1:]
+    chosen = logprobs.gather(1, tokens)
+    above = cumulative.gather(1, tokens) / cumulative[:, -1:]
     return torch.cat([chosen, above - chosen.exp(), above], dim=1)
 
 

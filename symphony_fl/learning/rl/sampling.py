@@ -95,10 +95,8 @@ class Rollout:
         prompt_ids, prompt_mask, ids, mask, logprobs = (tensor[list(rows)] for tensor in tensors)
         selected = Rollout(prompt_ids, prompt_mask, ids, mask, logprobs, [self.texts[row] for row in rows])
         if self.turn_mask is not None:
-            selected.episodes, selected.turn_mask = (
-                [self.episodes[row] for row in rows],
-                self.turn_mask[list(rows)],
-            )
+            selected.episodes = [self.episodes[row] for row in rows]
+            selected.turn_mask = self.turn_mask[list(rows)]
         return selected
 
     def find_unfinished(self, limit: int, end_ids: Sequence[int]) -> list[bool]:
@@ -166,7 +164,8 @@ def generate(
         ends = torch.tensor([tokenizer.eos_token_id, *end_ids])
         _check_length(prompt_ids.shape[1], max_new_tokens, forward.context)
         ids = prompt_ids.new_full(uniforms_BT.shape, tokenizer.pad_token_id)
-        mask, logprobs = torch.zeros_like(ids), torch.zeros_like(ids, dtype=torch.float32)
+        mask = torch.zeros_like(ids)
+        logprobs = torch.zeros_like(ids, dtype=torch.float32)
         tokens = Tokens(prompt_ids[source_B], prompt_mask[source_B], ids, torch.ones_like(ids))
         with _pack_weights(forward, tokens):
             for rows in split_rows(forward, tokens, "sample"):
@@ -181,7 +180,9 @@ def generate(
                     observe and partial(_observe_rows, observe, range(len(ids))[rows]),
                 )
     longest = int(mask.sum(dim=1).max())
-    ids, mask, logprobs = ids[:, :longest], mask[:, :longest], logprobs[:, :longest]
+    ids = ids[:, :longest]
+    mask = mask[:, :longest]
+    logprobs = logprobs[:, :longest]
     if not logprobs.isfinite().all():
         raise LogitsNotFinite("the model's logits are not finite")
     texts = decode_completions(tokenizer, parsed_prompts, ids)
@@ -198,7 +199,8 @@ def _play(
     observe: Observer | None,
 ) -> Rollout:
     """Play one episode per prompt. `observe` can end an episode, but receives no tokens."""
-    episodes, padding = start_episodes(prompts), tokenizer.pad_token_id
+    episodes = start_episodes(prompts)
+    padding = tokenizer.pad_token_id
     for episode, ids in zip(
         episodes, prompt_tokens(tokenizer, [(one.prompt, True) for one in episodes]), strict=True
     ):
@@ -240,12 +242,17 @@ def generate_answers(
     At temperature 0, a beam search finds the candidates. At any other, the one sample is the only candidate.
     """
     if options["temperature"] or not any(prompt.vote for prompt in prompts):
-        drawn, counts = generate(forward, tokenizer, prompts, **options), [1] * len(prompts)
+        drawn = generate(forward, tokenizer, prompts, **options)
+        counts = [1] * len(prompts)
     else:
-        limit, ends = options["max_new_tokens"], (tokenizer.eos_token_id, *options.get("end_ids", ()))
+        limit = options["max_new_tokens"]
+        ends = (tokenizer.eos_token_id, *options.get("end_ids", ()))
         drawn, counts = _search_candidates(forward, tokenizer, prompts, limit, ends, options.get("observe"))
-    starts, logprobs = [0, *accumulate(counts)], drawn.logprobs.sum(dim=1).tolist()
-    rows, texts, support = starts[:-1], [drawn.texts[start] for start in starts[:-1]], dict[int, float]()
+    starts = [0, *accumulate(counts)]
+    logprobs = drawn.logprobs.sum(dim=1).tolist()
+    rows = starts[:-1]
+    texts = [drawn.texts[start] for start in starts[:-1]]
+    support: dict[int, float] = {}
     for row, (start, end) in enumerate(pairwise(starts)):
         if vote := prompts[row].vote:
             winner, texts[row], support[row] = vote.choose(drawn.texts[start:end], logprobs[start:end])
@@ -275,7 +282,8 @@ def _search_candidates(
     beams = [beam for search in searches for beam in sorted(search.ended, reverse=True)]
     pad = partial(_pad_rows, forward.device)
     ids = pad([beam.ids for beam in beams], tokenizer.pad_token_id)
-    mask, logprobs = pad([[1] * len(beam.ids) for beam in beams]), pad([beam.logprobs for beam in beams])
+    mask = pad([[1] * len(beam.ids) for beam in beams])
+    logprobs = pad([beam.logprobs for beam in beams])
     texts = decode_completions(tokenizer, [prompts[row] for row in owners], ids)
     rollout = Rollout(tokens.prompt_ids[owners], tokens.prompt_mask[owners], ids, mask, logprobs, texts)
     return rollout, [len(search.ended) for search in searches]
@@ -481,9 +489,11 @@ def _decode(
     """
     device = tokens.prompt_ids.device
     ids = tokens.completion_ids.to("cpu", copy=True)
-    mask, logprobs = torch.zeros_like(ids), torch.zeros_like(ids, dtype=torch.float32, device=device)
+    mask = torch.zeros_like(ids)
+    logprobs = torch.zeros_like(ids, dtype=torch.float32, device=device)
     rows = torch.arange(len(ids))  # those that still write
-    device_rows, forks = rows.to(device), getattr(forward, "forks_cache", True)
+    device_rows = rows.to(device)
+    forks = getattr(forward, "forks_cache", True)
     prompts_U, device_state = (
         distinct_rows(tokens.prompt_ids, tokens.prompt_mask) if forks else (device_rows, device_rows)
     )
@@ -494,18 +504,22 @@ def _decode(
     for t in range(ids.shape[1]):
         token, logprobs[device_rows, t] = choose(logits[device_state], uniforms_BT[device_rows, t])
         token = token.cpu()  # the step's only wait for the device
-        ids[rows, t], mask[rows, t] = token, 1
+        ids[rows, t] = token
+        mask[rows, t] = 1
         ended = torch.isin(token, ends) | stops.completed(ids[:, : t + 1], rows)
         if observe is not None:
             ended |= observe(ids[:, : t + 1], rows)
         writing = (~ended).nonzero().squeeze(1)
         if len(writing) == 0 or t + 1 == ids.shape[1]:
             break
-        rows, unchanged = rows[writing], torch.arange(len(seen))
+        rows = rows[writing]
+        unchanged = torch.arange(len(seen))
         if forks:
             parents, token, state = _advance_states(state[writing], token[writing], logits.shape[1])
         else:
-            parents, token, state = unchanged, ids[:, t], rows
+            parents = unchanged
+            token = ids[:, t]
+            state = rows
         device_rows, device_state, device_parents, token = _upload(device, rows, state, parents, token)
         if not torch.equal(parents, unchanged):
             cache.batch_select_indices(device_parents)

@@ -54,7 +54,8 @@ def read_prompts(
         ones = torch.ones_like(mask[:, :shared])
         read(ids[0, mask[0].bool()][None, :shared], ones[:1])
         cache.batch_select_indices(torch.zeros_like(mask[:, 0]))
-        ids, mask = ids[:, shared:], torch.cat([ones, mask[:, :-shared]], dim=1)
+        ids = ids[:, shared:]
+        mask = torch.cat([ones, mask[:, :-shared]], dim=1)
     return read(ids, mask), cache, mask
 
 

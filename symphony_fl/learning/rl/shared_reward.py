@@ -222,14 +222,16 @@ class SharedReward:
     def forget(self, sender: int) -> None:
         """Drop an agent's reports."""
         if sender < self.agents:
-            self._rounds_NK[sender], self._counts_NKS[sender] = _EMPTY, 0
+            self._rounds_NK[sender] = _EMPTY
+            self._counts_NKS[sender] = 0
 
     def _grow(self, agents: int) -> None:
         """Extend the arrays to `agents` rows, unless they are that large already or it exceeds the capacity."""
         if self.agents < agents <= self.capacity:
             rows = [(0, agents - self.agents), (0, 0), (0, 0)]
             self._rounds_NK = np.pad(self._rounds_NK, rows[:2], constant_values=_EMPTY)
-            self._counts_NKS, self._means_NKS = np.pad(self._counts_NKS, rows), np.pad(self._means_NKS, rows)
+            self._counts_NKS = np.pad(self._counts_NKS, rows)
+            self._means_NKS = np.pad(self._means_NKS, rows)
             self.agents = agents
 
     def _arrays(self) -> dict[str, np.ndarray]:

@@ -38,7 +38,8 @@ def check_training_step(policy: Policy, tolerance: float) -> list[tuple[bool, st
         return [(False, str(error))]
     with torch.no_grad():
         mismatch = float((before - rollout.logprobs[mask.bool()]).abs().mean())
-        start, end = float(before.mean()), float(score().mean())
+        start = float(before.mean())
+        end = float(score().mean())
     # B starts at zero, so A has no gradient yet.
     factors = [
         one for name, one in zip(policy.layout.names, policy.parameters(), strict=True) if ".lora_B." in name

@@ -69,7 +69,8 @@ class Supervision:
         self, gradient: PolicyGradient, tasks: Sequence[Task], meter: Meter
     ) -> Iterator[torch.Tensor]:
         """Yield losses that sum to the weighted mean cross-entropy per answer token."""
-        base, settings = gradient.policy.base, gradient.settings
+        base = gradient.policy.base
+        settings = gradient.settings
         prompts = [settings.form.prompt(base, task) for task in tasks]
         rows = encode_targets(base, settings, tasks, prompts)
         by_skill = {task.skill: prompt for task, prompt in zip(tasks, prompts, strict=True)}
@@ -91,7 +92,8 @@ class Supervision:
 def measure_loss(policy: Policy, settings: GRPOSettings, tasks: Sequence[Task]) -> tuple[float, int]:
     """Return the summed cross-entropy of the tasks' answers, and their number of tokens."""
     prompts = [settings.form.prompt(policy.base, task) for task in tasks]
-    rows, forward = encode_targets(policy.base, settings, tasks, prompts), policy.forward(train=False)
+    rows = encode_targets(policy.base, settings, tasks, prompts)
+    forward = policy.forward(train=False)
     with torch.no_grad():
         loss = -sum(float(part.logprobs(forward).sum()) for part in rows.split(forward, "score"))
     return loss, int(rows.completion_mask.sum())
@@ -115,7 +117,8 @@ def _score_targets(
 ) -> torch.Tensor:
     """Return the log-probabilities of targets [B, T] at flat ``indices``, after each row's logit adjustment."""
     if any(offsets):
-        shift, targets = torch.zeros_like(logits), ids.tolist()
+        shift = torch.zeros_like(logits)
+        targets = ids.tolist()
         for position, index in enumerate(indices.tolist()):
             row, column = divmod(index, ids.shape[1])
             for token, offset in offsets[row].get(tuple(targets[row][:column]), {}).items():

@@ -161,7 +161,8 @@ class TRLGRPO:
 
     def _plan_micro_batch(self) -> MicroBatch:
         """Size the micro-batch for the round's longest prompt."""
-        base, settings = self.policy.base, self.settings
+        base = self.policy.base
+        settings = self.settings
         prompts = [settings.form.prompt(base, task) for task in self._tasks]
         ids = prompt_tokens(base.tokenizer, [(prompt.text, prompt.whole) for prompt in prompts])
         return plan_micro_batch(
@@ -205,8 +206,10 @@ class TRLGRPO:
 
     def _build(self) -> _Trainer:
         """Create a trainer for the current micro-batch size, with this learner's optimizer, sampling and rewards."""
-        settings, parameters = self.settings, self.policy.parameters()
-        batch, rows = settings.prompts * settings.samples, self.micro_batch.rows
+        settings = self.settings
+        parameters = self.policy.parameters()
+        batch = settings.prompts * settings.samples
+        rows = self.micro_batch.rows
         arguments = {
             "output_dir": self._folder.name,
             "per_device_train_batch_size": rows,
@@ -392,7 +395,8 @@ class _Trainer(GRPOTrainer):
 @contextmanager
 def _seeded_global_rngs(seed: int) -> Iterator[None]:
     """Seed the global generators within the block, and restore their states afterwards."""
-    python, numpy = random.getstate(), np.random.get_state()
+    python = random.getstate()
+    numpy = np.random.get_state()
     with torch.random.fork_rng():
         torch.manual_seed(seed)
         np.random.seed(seed % 2**32)

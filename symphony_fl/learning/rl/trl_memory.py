@@ -20,7 +20,10 @@ from symphony_fl.learning.model.modules.module_forward import list_layers
 
 _IMPORT_BYTES = 200_000_000  # TRL, datasets and pyarrow
 _OVERHEAD = 1.6  # measured on CPU: peak growth per token, relative to `estimate_pass_bytes`
-_TILE_TOKENS, _TILE_VOCABULARY = 4096, 32768  # TRL computes logits in tiles of this size
+
+# TRL computes logits in tiles of this size.
+_TILE_TOKENS = 4096
+_TILE_VOCABULARY = 32768
 
 
 @dataclass(frozen=True)

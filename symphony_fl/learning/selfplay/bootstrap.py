@@ -95,7 +95,8 @@ class Bootstrap:
     def _build_example(self, gradient: PolicyGradient, cell: _Cell, task: Task) -> tuple[Prompt, str]:
         """Return the prompt that requests this task, and the proposal text to imitate."""
         skill, level = cell
-        request, text = proposal_prompt(skill, [], level), skill.proposal_of(task)
+        request = proposal_prompt(skill, [], level)
+        text = skill.proposal_of(task)
         if not self.free:
             return request, text
         prompt = free_prompt(self.skills, gradient.policy.base.tokenizer)

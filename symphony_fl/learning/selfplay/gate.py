@@ -15,10 +15,12 @@ def compute_share(scores: Iterable[float], rows: int) -> float:
     `scores` are the mean validation scores so far, in [0, 1] on `rows` rows. The factor starts at 1, halves at a score
     more than one standard error (at least `MIN_DROP`) below the best so far, and doubles at a new best.
     """
-    share, best = 1.0, 0.0
+    share = 1.0
+    best = 0.0
     for score in scores:
         if score < best - max(MIN_DROP, math.sqrt(best * (1 - best) / rows)):
             share = max(MIN_SHARE, share / 2)
         elif score > best:
-            share, best = min(1.0, 2 * share), score
+            share = min(1.0, 2 * share)
+            best = score
     return share

@@ -70,7 +70,8 @@ class RowProposer(ProposalScoring):
         Returns the tasks whose label the solver reproduces, and the proposer's scored rollout unless `weight` is 0.
         """
         sequence = np.random.SeedSequence([self.seed, _STREAM, round])
-        rng, (write_seed, solve_seed) = np.random.default_rng(sequence), sequence.generate_state(2).tolist()
+        rng = np.random.default_rng(sequence)
+        write_seed, solve_seed = sequence.generate_state(2).tolist()
         shots = [
             draw_examples(seed, self.examples, rng) for seed in self.sampler.sample(self.seeds, round, 0)
         ]
@@ -79,9 +80,13 @@ class RowProposer(ProposalScoring):
         rates = self.check_labels(gradient, candidates, solve_seed, meter)
         record_proposals(meter, seeds, written)
         for seed, text, task in zip(seeds, rollout.texts, written, strict=True):
-            meter.record_verdict(
-                text, seed.answer, "" if task in rates else ROUND_TRIP if task else "invalid"
-            )
+            if task in rates:
+                rejection = ""
+            elif task:
+                rejection = ROUND_TRIP
+            else:
+                rejection = "invalid"
+            meter.record_verdict(text, seed.answer, rejection)
         times = Counter(task.prompt for task in written if task)
         success = dict.fromkeys(times, 0.0) | {
             task.prompt: self.mix_rate(task, rates[task]) for task in rates
@@ -142,7 +147,9 @@ def extract_input(task: Task) -> str:
 
 def build_proposal_prompt(examples: Sequence[Task]) -> Prompt:
     """Return a few-shot prompt that lists inputs under their answers and asks for one more input of the last answer."""
-    inputs, text, answer = list(map(extract_input, examples)), "", ""
+    inputs = list(map(extract_input, examples))
+    text = ""
+    answer = ""
     for task, shown in zip(examples, inputs, strict=True):
         if task.answer != answer:
             answer = task.answer
@@ -157,10 +164,12 @@ def parse_proposal(seed: Task, text: str) -> Task | None:
 
     Returns None if the text is empty, equals the answer, repeats a row, or is held out.
     """
-    skill, text = _get_row_skill(seed), text.strip()
+    skill = _get_row_skill(seed)
+    text = text.strip()
     if not text or text.casefold() in (seed.answer.casefold(), extract_input(seed).casefold()):
         return None
-    prompt, example = skill.request(text).prompt, seed.example
+    prompt = skill.request(text).prompt
+    example = seed.example
     if example is not None and example.messages:
         messages = (*example.messages[:-1], {"role": "user", "content": prompt})
         prompt = prompt if len(messages) == 1 else json.dumps(messages, ensure_ascii=False)

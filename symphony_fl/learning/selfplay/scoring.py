@@ -48,7 +48,8 @@ class ProposalStats:
             return {}
         metrics = {"proposals/valid": valid / self.all}
         if valid:
-            effective, skills = _perplexity(self.written) / valid, _perplexity(self.skills)
+            effective = _perplexity(self.written) / valid
+            skills = _perplexity(self.skills)
             metrics |= {
                 "proposals/distinct": float(len(self.written)),
                 "proposals/duplicate": 1 - len(self.written) / valid,

@@ -202,13 +202,14 @@ class _StepProposer(ProposalScoring):
     wanted: int
 
     def __init__(self, learner: SelfPlay, form: RequestFormat) -> None:
-        self.learner, self.form, self.stats = learner, form, ProposalStats(len(learner.skills))
-        self.group, self.weight, self.anchor = (
-            learner.play.group,
-            learner.play.weight,
-            learner.proposer_anchor,
-        )
-        self.shared, self.shared_weight = learner.shared, learner.play.shared_weight
+        self.learner = learner
+        self.form = form
+        self.stats = ProposalStats(len(learner.skills))
+        self.group = learner.play.group
+        self.weight = learner.play.weight
+        self.anchor = learner.proposer_anchor
+        self.shared = learner.shared
+        self.shared_weight = learner.play.shared_weight
         self.played: list[Proposal] = []
 
     def propose(self, gradient: PolicyGradient, round: int, meter: Meter) -> tuple[list[Task], list[Draft]]:
@@ -234,7 +235,8 @@ class _StepProposer(ProposalScoring):
         """Sample proposals until they hold `wanted` distinct tasks, or `most` times as many were requested."""
         rollouts: list[Rollout] = []
         written: list[Task | None] = []
-        rng, budget = np.random.default_rng(self.sequence), round(self.learner.play.most * self.wanted)
+        rng = np.random.default_rng(self.sequence)
+        budget = round(self.learner.play.most * self.wanted)
         while len(tasks := _select_solvable(written)) < self.wanted and len(written) < budget:
             requests = self.form.requests(rng, min(self.wanted - len(tasks), budget - len(written)), tasks)
             rollouts.append(gradient.sample([one.prompt for one in requests], 1, seed + len(rollouts)))

@@ -119,7 +119,8 @@ def score_fields(metric: str, answers: Sequence[str], completion: str) -> dict[s
     if metric not in ("json", "tool_calls") or not answers:
         return {}
     closest = max(answers, key=lambda answer: score_answer(metric, [answer], completion))
-    gold, reply = without_thoughts(closest), without_thoughts(completion)
+    gold = without_thoughts(closest)
+    reply = without_thoughts(completion)
     if metric == "json":
         return compare_fields(find_json(unwrap_answer(gold)), find_json(unwrap_answer(reply)))
     expected = find_calls(gold)
@@ -193,7 +194,8 @@ def _are_label_sets(answers: Sequence[str]) -> bool:
         return False
     rows = [list(map(fold_label, split_labels(answer))) for answer in answers]
     counts = Counter(label for row in rows for label in row)
-    leading, following = {row[0] for row in rows if row}, {label for row in rows for label in row[1:]}
+    leading = {row[0] for row in rows if row}
+    following = {label for row in rows for label in row[1:]}
     return (
         sum(len(row) > 1 for row in rows) >= len(rows) / 20
         and len(counts) * _ROWS_PER_LABEL <= len(rows)
@@ -293,7 +295,8 @@ def _contains(gold: str, reply: str) -> bool:
 
 def _score_numeric(gold: str, reply: str) -> float:
     """Return 1 if the extracted numbers are equal: integers exactly, others within the relative `TOLERANCE`."""
-    expected, actual = extract_number(gold), extract_number(reply)
+    expected = extract_number(gold)
+    actual = extract_number(reply)
     if expected is None or actual is None:
         return 0.0
     if expected.denominator == actual.denominator == 1:
@@ -343,7 +346,8 @@ def _score_json(gold: str, reply: str) -> float:
 
 def _score_tool_calls(gold: str, reply: str) -> float:
     """Return the mean of the scores for function names and arguments; word F1 if neither text makes a call."""
-    expected, actual = find_calls(gold), find_calls(reply)
+    expected = find_calls(gold)
+    actual = find_calls(reply)
     if expected is None or actual is None:
         return 0.0
     if not expected:
@@ -353,7 +357,8 @@ def _score_tool_calls(gold: str, reply: str) -> float:
 
 def _score_set(gold: str, reply: str) -> float:
     """Return the F1 of the two texts' label sets; 1 if both are empty."""
-    expected, readings = _read_label_set(gold), map(_read_label_set, {reply, _read_result(reply)})
+    expected = _read_label_set(gold)
+    readings = map(_read_label_set, {reply, _read_result(reply)})
     return max(1.0 if expected == actual else overlap_f1(actual, expected) for actual in readings)
 
 

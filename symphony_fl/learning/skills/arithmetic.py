@@ -168,7 +168,8 @@ def _solve_first_letter(question: str, difficulty: int) -> str:
 
 def _draw_word_problem(rng: np.random.Generator, difficulty: int) -> str:
     """Draw a story such as `Tom has 5 apples and buys 4 more`: a subtraction at difficulty 2, else an addition."""
-    name, thing = str(rng.choice(_NAMES)), str(rng.choice(_THINGS))
+    name = str(rng.choice(_NAMES))
+    thing = str(rng.choice(_THINGS))
     b = _draw(rng, _CHANGED)
     a = _draw(rng, _KEPT[difficulty])
     if difficulty == 2:
@@ -179,7 +180,9 @@ def _draw_word_problem(rng: np.random.Generator, difficulty: int) -> str:
 def _solve_word_problem(question: str, difficulty: int) -> str:
     """Return the result of a one-step story. Raises ProposalError for another form, verb or difficulty."""
     had, verb, changed, more = _match_question(_STORY, question)
-    a, b, adds = int(had), int(changed), verb in _PROPOSED_MORE
+    a = int(had)
+    b = int(changed)
+    adds = verb in _PROPOSED_MORE
     if not adds and (more or verb not in _PROPOSED_LESS):
         raise ProposalError("unparsable", f"'{verb} {changed}{more}' is not a known addition or subtraction")
     if adds == (difficulty == 2):

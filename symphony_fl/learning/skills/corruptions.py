@@ -23,7 +23,10 @@ def corrupt_answer(metric: str, answer: str) -> dict[str, str]:
     numbers = list(_NUMBER.finditer(text))
     variants = {}
     if match := next((match for match in numbers if match[2].strip("0.,")), None):
-        before, sign, digits, after = text[: match.start()], match[1], match[2], text[match.end() :]
+        before = text[: match.start()]
+        sign = match[1]
+        digits = match[2]
+        after = text[match.end() :]
         variants["a changed digit"] = f"{before}{sign}{int(digits[0]) % 9 + 1}{digits[1:]}{after}"
         variants["a flipped sign"] = f"{before}{'' if sign else '-'}{digits}{after}"
     if _DECIMAL_SEPARATOR.search(text):

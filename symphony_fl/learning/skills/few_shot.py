@@ -140,7 +140,8 @@ class FewShotSkill:
 
     def _question(self, task: Task) -> str:
         """Return a task's question without the few-shot examples and frame. Raises SkillError for another skill's."""
-        before, behind = self.examples + self.frame[0], self.frame[1]
+        before = self.examples + self.frame[0]
+        behind = self.frame[1]
         if task.skill != self.name or not (task.prompt.startswith(before) and task.prompt.endswith(behind)):
             raise SkillError(f"skill {self.name!r}: {task.prompt[-60:]!r} is a task of another skill")
         return task.prompt[len(before) : len(task.prompt) - len(behind)]

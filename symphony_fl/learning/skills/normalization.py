@@ -32,7 +32,8 @@ _VARIANTS = (
 _LATEX_WRAPPER = re.compile(r"\\(?:(?:boxed|text|mathrm)(?=\{)|[()\[\]])")
 _THOUSANDS = re.compile(r"(?<![\d.,])[1-9]\d{0,2}(?:,\d{3})+(?!,?\d)")
 _LETTER = r"[^\W\d]"
-_VARIABLE_BEFORE, _VARIABLE_AFTER = rf"(?<=(?<!{_LETTER})[a-z])", rf"[a-z](?!{_LETTER})"
+_VARIABLE_BEFORE = rf"(?<=(?<!{_LETTER})[a-z])"
+_VARIABLE_AFTER = rf"[a-z](?!{_LETTER})"
 _SYMBOL = re.compile(
     rf"""
     (?P<separator> (?<=\d) (?: [.,] | [ ]?[-/:*][ ]? ) (?=\d) )

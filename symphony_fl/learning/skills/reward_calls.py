@@ -75,7 +75,8 @@ class RewardCaller:
         if not all(isinstance(prompt, str) for prompt in batch["prompts"]) or self._reads_messages:
             return self._call_trl(_convert_to_messages(batch, dict), hooks)
         if self._hides_errors:
-            self._hides_errors, result = False, self._try_messages(batch, hooks)
+            result = self._try_messages(batch, hooks)
+            self._hides_errors = False
             if self._reads_messages:
                 return result
         try:
@@ -91,7 +92,9 @@ class RewardCaller:
 
         Only then does its result or error count: ``gold in completion`` also runs on a list, and is always false.
         """
-        batch, result, failure = _convert_to_messages(batch, _Message), None, None
+        batch = _convert_to_messages(batch, _Message)
+        result = None
+        failure = None
         messages = [one for turns in (*batch["prompts"], *batch["completions"]) for one in turns]
         try:
             result = self._call_trl(batch, hooks)
@@ -116,7 +119,8 @@ class RewardCaller:
 
     def _call_all(self, calls: Sequence[Mapping[str, Any]]) -> list[Any]:
         """Call the function with the accepted part of each mapping. Asynchronous calls run concurrently."""
-        parameters, results = self._signature.parameters, []
+        parameters = self._signature.parameters
+        results = []
         takes_all = any(parameter.kind is parameter.VAR_KEYWORD for parameter in parameters.values())
         for available in calls:
             arguments = {name: value for name, value in available.items() if takes_all or name in parameters}

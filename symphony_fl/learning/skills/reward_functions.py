@@ -241,8 +241,10 @@ def check_rewards(entry: str, result: Any, count: int) -> dict[int, float]:
 
 def describe_error(error: BaseException, entry: str) -> str:
     """Format an exception with the line of the user's file that raised it, or else the last file and line."""
-    source, text = entry.rpartition(":")[0], f"{type(error).__name__}: {error}"
-    file, frames = str(Path(source).expanduser().resolve()), traceback.extract_tb(error.__traceback__)
+    source = entry.rpartition(":")[0]
+    text = f"{type(error).__name__}: {error}"
+    file = str(Path(source).expanduser().resolve())
+    frames = traceback.extract_tb(error.__traceback__)
     if lines := [frame.lineno for frame in frames if frame.filename == file]:
         return f"{text} (line {lines[-1]})"
     is_internal = frames[-1].filename.startswith(("<", str(Path(__file__).parent)))

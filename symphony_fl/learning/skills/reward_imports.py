@@ -34,7 +34,8 @@ def _import_file(path: Path) -> ModuleType:
 
     Its folder, and the folder that holds its package, are appended to `sys.path`.
     """
-    source, package = path.read_bytes(), path.parent
+    source = path.read_bytes()
+    package = path.parent
     while package.name and (package.parent / "__init__.py").is_file():
         package = package.parent
     if (package / "__init__.py").is_file():
@@ -48,7 +49,8 @@ def _import_file(path: Path) -> ModuleType:
 
 def _import_member(package: Path, parts: list[str]) -> ModuleType:
     """Import a module of the package in a folder. The package gets another name if its own is taken."""
-    name, init = package.name, package / "__init__.py"
+    name = package.name
+    init = package / "__init__.py"
     if not package.is_dir():
         raise ModuleNotFoundError(f"there is no folder {package}")
     spec = find_spec(name) if name.isidentifier() else None
@@ -63,7 +65,8 @@ def _import_member(package: Path, parts: list[str]) -> ModuleType:
 def _execute_once(module: ModuleType, path: Path, source: bytes) -> ModuleType:
     """Return the loaded module of this name, or else register `module` and execute the source of `path` in it."""
     if module.__name__ not in sys.modules:
-        sys.modules[module.__name__], module.__file__ = module, str(path)
+        sys.modules[module.__name__] = module
+        module.__file__ = str(path)
         try:
             exec(compile(source, path, "exec", dont_inherit=True), vars(module))
         except BaseException:

@@ -148,7 +148,8 @@ class _ModuleWriter:
             return self._classes.get(value) or self._copy_class(value)
         if not (callable(value) and kind.__bases__ == (object,) and hasattr(value, "__dict__")):
             raise SourceError(f"an object of type {kind.__name__} cannot be written as source code")
-        constructor, state = self.express(kind), self.express(vars(value))
+        constructor = self.express(kind)
+        state = self.express(vars(value))
         name = f"_object_{len(self.statements)}"
         self.statements.append(f"{name} = object.__new__({constructor})\nvars({name}).update({state})")
         return name
@@ -188,12 +189,14 @@ class _ModuleWriter:
             for key in ("__defaults__", "__kwdefaults__")
             if (value := getattr(function, key))
         }
-        node.args.defaults, node.args.kw_defaults = [], [None] * len(node.args.kwonlyargs)
+        node.args.defaults = []
+        node.args.kw_defaults = [None] * len(node.args.kwonlyargs)
         name = f"_{code.co_name.strip('<>')}_{len(self._functions)}"
         if isinstance(node, ast.Lambda):
             source = f"{name} = {ast.unparse(node)}"
         else:
-            node.name, node.decorator_list = name, []
+            node.name = name
+            node.decorator_list = []
             source = ast.unparse(node)
         if closure:
             body = textwrap.indent(f"{source}\nreturn {name}", "    ")

@@ -106,7 +106,8 @@ def _align(gold: list[Any], items: list[Any]) -> float:
     """Return the highest total score of pairs that keep the order of both lists."""
     best = [0.0] * (len(items) + 1)
     for expected in gold:
-        previous, best = best, [0.0]
+        previous = best
+        best = [0.0]
         for index, item in enumerate(items):
             best.append(max(best[-1], previous[index + 1], previous[index] + compare_json(expected, item)))
     return best[-1]

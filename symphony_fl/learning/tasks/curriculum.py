@@ -238,7 +238,8 @@ def _allocate_draws(
 
     ``had`` holds each skill's draws so far, and ``part`` its relative share.
     """
-    had_S, chosen = np.array(had) + (rng.permutation(len(had)) + 0.5) / len(had), []
+    had_S = np.array(had) + (rng.permutation(len(had)) + 0.5) / len(had)
+    chosen = []
     part_S = np.array(part)
     for _ in range(n):
         chosen.append(np.argmin(had_S / part_S))

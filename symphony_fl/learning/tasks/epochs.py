@@ -20,9 +20,12 @@ class EpochSampler:
     """
 
     def __init__(self, skills: Sequence[PromptAnswer], seed: int, steps: int) -> None:
-        self._skills, self._seed, self._steps = skills, seed, steps
+        self._skills = skills
+        self._seed = seed
+        self._steps = steps
         self._offsets = np.cumsum([0, *(len(skill.own_rows) for skill in skills)])
-        self._epoch, self._order = -1, np.zeros(0, np.int64)
+        self._epoch = -1
+        self._order = np.zeros(0, np.int64)
 
     def sample(self, n: int, round: int, step: int) -> list[Task]:
         """Return the `n` rows of a step. Rounds count from 1."""

@@ -20,7 +20,8 @@ from symphony_fl.society.refusals import Banned, TooFast
 
 MOST = 1 << 15  # maximum beacons remembered
 MAX_AUTHORS = 4096  # maximum rate-limited authors, and maximum banned ones
-AUTHOR_RATE, AUTHOR_BURST = 10.0, 50.0  # beacons per second of one author
+AUTHOR_RATE = 10.0  # beacons per second of one author
+AUTHOR_BURST = 50.0
 BAN = 3600.0  # seconds
 
 OpenBeacon = Callable[[bytes], Beacon]
@@ -102,7 +103,8 @@ class BeaconLog:
         Refusal
             The proof is invalid or older than `BAN`, its author is not a member, or the ban list is full.
         """
-        one, two = self._open(first), self._open(second)
+        one = self._open(first)
+        two = self._open(second)
         if (one.author, one.number) != (two.author, two.number) or first == second:
             raise refusals.Malformed("invalid proof of equivocation: the two beacons do not conflict")
         if self._banned.get(one.author, 0.0) > now:

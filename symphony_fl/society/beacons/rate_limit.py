@@ -14,7 +14,9 @@ class RateLimit:
     """
 
     def __init__(self, rate: float, burst: float, most: int) -> None:
-        self.rate, self.burst, self.most = rate, burst, most
+        self.rate = rate
+        self.burst = burst
+        self.most = most
         self._buckets: dict[str, tuple[float, float]] = {}  # key -> (tokens, when); the latest change is last
 
     def __len__(self) -> int:

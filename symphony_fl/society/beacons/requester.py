@@ -181,7 +181,8 @@ class Requester:
         request = self._requests.get(number)
         if request is not None and not request.beacons:
             request.named = {did: addresses for did, addresses in agents.items() if did != self._did}
-            request.stage, request.last_call = _first_stage(request.requirements), False
+            request.stage = _first_stage(request.requirements)
+            request.last_call = False
             request.widen_at = now
 
     def wake_at(self) -> float | None:
@@ -317,7 +318,8 @@ class Requester:
                 request.beacons.append(digest_of(beacon.data))
                 self._beacons[request.beacons[-1]] = request.number
                 request.notified = set(recipients) if scope == 1 else set()
-                request.asked_at, request.previous_bidders = now, len(request.bidders)
+                request.asked_at = now
+                request.previous_bidders = len(request.bidders)
                 request.widen_at = min(now + self._round_trip.patience(scope), request.search_until)
                 wire = pack_beacon(hop, beacon.data)
                 return [Send(did, "beacon", wire, addresses) for did, addresses in recipients.items()]

@@ -17,7 +17,8 @@ class RoundTrip:
         """Update the smoothed per-hop time and its deviation with a round trip of `seconds` over `hops` hops."""
         sample = max(0.0, seconds) / hops
         if not self._mean:
-            self._mean, self._deviation = sample, sample / 2
+            self._mean = sample
+            self._deviation = sample / 2
             return
         self._deviation += (abs(sample - self._mean) - self._deviation) / 4
         self._mean += (sample - self._mean) / 8

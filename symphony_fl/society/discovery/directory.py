@@ -80,7 +80,8 @@ class Directory:
             sent.append(Send(self._registry, "lookup", lookup.message))
         if renews:
             lease = self._lease(now)
-            self.registered, self._lease_to = False, -1 if lease is None else self._current
+            self.registered = False
+            self._lease_to = -1 if lease is None else self._current
             self._renew_at = now + (RENEW if lease is None else PATIENCE)
             if lease is not None:
                 sent.append(Send(self._registry, "register", lease))
@@ -88,7 +89,8 @@ class Directory:
 
     def expire(self) -> None:
         """Make the next `wake` renew the lease."""
-        self._lease_to, self._renew_at = -1, 0.0
+        self._lease_to = -1
+        self._renew_at = 0.0
 
     def known(self, skills: Sequence[str], now: float) -> list[Lease] | None:
         """Return the live leases from a recent lookup of the same skills, or None if there was none."""
@@ -121,7 +123,9 @@ class Directory:
         """
         read_registered(data)
         self._check_registry(peer)
-        self.registered, self._lease_to, self._renew_at = True, -1, now + RENEW
+        self.registered = True
+        self._lease_to = -1
+        self._renew_at = now + RENEW
 
     def found(self, peer: str, data: bytes, now: float) -> tuple[int, list[Lease]]:
         """Close a lookup with a registry's reply, cache it, and return (the lookup's `about` tag, live leases).

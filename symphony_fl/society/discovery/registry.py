@@ -93,7 +93,8 @@ class Registry:
         self._compare_at = now + COMPARE
         if not self._others:
             return []
-        page, other = self._turn % PAGES, self._others[self._turn // PAGES % len(self._others)]
+        page = self._turn % PAGES
+        other = self._others[self._turn // PAGES % len(self._others)]
         self._turn += 1
         return [Send(other, "held", pack_message(page, b"".join(sorted(self._read_page(page)))))]
 

@@ -18,8 +18,10 @@ SECONDS = 10.0
 """The timeout for an answer: many times its cost, since the agent may be training on the same CPU."""
 
 _DOMAIN = b"symphony-fl/challenge/1\0"
-_SAMPLES, _SAMPLE_BYTES = 256, 1024
-_COST, _BLOCK = 1 << 16, 8  # scrypt's N and r: 128 N r bytes of memory
+_SAMPLES = 256
+_SAMPLE_BYTES = 1024
+_COST = 1 << 16  # scrypt's N
+_BLOCK = 8  # scrypt's r; it takes 128 N r bytes of memory
 
 
 class Weights(Protocol):

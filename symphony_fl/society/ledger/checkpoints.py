@@ -27,7 +27,9 @@ from symphony_fl.identity.did_key import (
     public_key_of,
 )
 
-_CHECKPOINT_KEY, _COSIGNATURE_KEY = b"\x01", b"\x04"  # signature types of signed notes
+# Signature types of signed notes
+_CHECKPOINT_KEY = b"\x01"
+_COSIGNATURE_KEY = b"\x04"
 
 
 @dataclass(frozen=True)

@@ -133,9 +133,11 @@ class LedgerGossip:
         cosignatures: list[Cosignature] = []
         disputes: list[Dispute] = []
         forks: list[Fork] = []
-        bytes_left, rereadings = PART_BYTES, MAX_REREADINGS
+        bytes_left = PART_BYTES
+        rereadings = MAX_REREADINGS
         for log in self.ledger.logs():
-            history, fork = self.ledger.history(log), self.ledger.fork(log)
+            history = self.ledger.history(log)
+            fork = self.ledger.fork(log)
             hint = sender_hint(public_key_from_did(log))
             root = history.tree.root[:ROOT_HINT_BYTES]
             holdings.append(Holding(hint, history.size, root, fork is not None))

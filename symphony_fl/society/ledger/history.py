@@ -52,7 +52,8 @@ class History:
         except Refusal:
             return
         if steps:
-            self.signer, self.rotation = steps[0].new, steps[0].counter
+            self.signer = steps[0].new
+            self.rotation = steps[0].counter
 
     def check(self, checkpoint: Checkpoint) -> None:
         """Verify that the author signed exactly this state.
@@ -91,7 +92,8 @@ class Fork:
         ----------
         signers : did:keys that have signed the log, according to the verifier's own copy.
         """
-        log, size = self.later.log, self.earlier.size
+        log = self.later.log
+        size = self.earlier.size
         if self.earlier.log != log or not 0 < size <= self.later.size:
             raise WrongHistory(f"{log}: a fork proof needs two checkpoints of the same log")
         try:

@@ -191,7 +191,8 @@ def _resolve_roles(
     Each grantor's latest record for a subject and role applies, so a revocation cancels only its own grant.
     """
     roles: dict[str, set[str]] = defaultdict(set)
-    grantors, visited = [log for log in records if log in readers], set(readers)
+    grantors = [log for log in records if log in readers]
+    visited = set(readers)
     while grantors:
         grants: dict[tuple[str, str], bool] = {}
         for record in records.get(grantors.pop(), ()):

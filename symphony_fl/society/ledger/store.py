@@ -164,7 +164,8 @@ class Ledger:
                 raise WrongHistory(
                     f"{checkpoint.log}: the received records start at {start}, but only {history.size} are known"
                 )
-            stored_size, new = history.size, records[history.size - start :]
+            stored_size = history.size
+            new = records[history.size - start :]
             if not new:
                 return 0
             used = self._query_int("SELECT bytes FROM log WHERE name = ?", checkpoint.log)
@@ -266,7 +267,8 @@ class Ledger:
 
     def signers(self, log: str) -> set[str]:
         """Return all did:keys that have been a log's signing key."""
-        history, keys = History(log), {log}
+        history = History(log)
+        keys = {log}
         query = "SELECT data FROM record WHERE log = ? AND length(data) BETWEEN 196 AND 256 ORDER BY place"
         for (data,) in self._database.execute(query, (log,)):
             if is_rotation(data):

@@ -69,7 +69,8 @@ class Settlements:
 
         They are marked as recorded, so the caller must append them. Each supersedes its agent's previous one.
         """
-        new_records, unit = [], digest_of(self.unit.encode())
+        new_records = []
+        unit = digest_of(self.unit.encode())
         for agent, (credited, asked) in self.credits.items():
             if asked < GROWTH * self._recorded.get(agent, 0.0):
                 continue

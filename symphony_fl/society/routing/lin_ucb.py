@@ -42,7 +42,9 @@ class LinUCB:
         gamma: float = 0.9999,
         cost_weight: float = COST_WEIGHT,
     ) -> None:
-        self._alpha, self._beta, self._gamma = alpha, beta, gamma
+        self._alpha = alpha
+        self._beta = beta
+        self._gamma = gamma
         self._cost_weight = cost_weight
         self._record = TrackRecord()
         self._prior = np.array([float(name == "past") for name in FEATURES])  # theta_0

@@ -42,7 +42,9 @@ class Discounted:
     """
 
     def __init__(self, keep: float, half_life: float, most: int = 1 << 16) -> None:
-        self.keep, self.half_life, self.most = keep, half_life, most
+        self.keep = keep
+        self.half_life = half_life
+        self.most = most
         self.sums: OrderedDict[str, tuple[float, float, int]] = OrderedDict()  # key -> (value, weight, count)
 
     def get(self, key: str, count: int) -> tuple[float, float]:
@@ -90,8 +92,10 @@ class TrackRecord:
 
         A reward of None means that the agent did not answer, and counts as 0.
         """
-        agent, skill = choice.bid.provider, choice.skill
-        actual, count = reward or 0.0, self.tasks.get("", 0)
+        agent = choice.bid.provider
+        skill = choice.skill
+        actual = reward or 0.0
+        count = self.tasks.get("", 0)
         promised = choice.bid.terms.confidence * (1 - float(choice.features[_LATENCY]))
         self.outcomes.add(_format_key(agent, skill), self.tasks.get(skill, 0), actual)
         self._promises.add(agent, count, actual, promised)
@@ -121,7 +125,8 @@ class TrackRecord:
 
         Past reward, reputation and availability are smoothed by `PRIOR` pseudo-outcomes.
         """
-        terms, count = bid.terms, self.tasks.get("", 0)
+        terms = bid.terms
+        count = self.tasks.get("", 0)
         actual, promised = self._promises.get(bid.provider, count)
         answers, awards = self._answers.get(bid.provider, count)
         rewards, outcomes = self.outcomes.get(_format_key(bid.provider, skill), self.tasks.get(skill, 0))

@@ -21,7 +21,8 @@ _VALUES = {
 _DIGITS = "|".join(_UNITS[1:10])
 _BELOW_100 = rf"(?:{'|'.join(_TENS)})(?:[\s-]+(?:{_DIGITS}))?|{'|'.join(_UNITS)}"
 _SPOKEN = rf"(?:a|{_DIGITS})[\s-]+hundred(?:(?:[\s-]+and)?[\s-]+(?:{_BELOW_100}))?|{_BELOW_100}"
-_OPENING, _CLOSING = "\"'`\u201c\u2018\u00ab", "\"'`\u201d\u2019\u00bb"
+_OPENING = "\"'`\u201c\u2018\u00ab"
+_CLOSING = "\"'`\u201d\u2019\u00bb"
 _LETTER = r"[^\W\d_]"
 _UNSEEN = "\u00ad\u200b-\u200f\u202a-\u202e\u2060-\u2064\ufeff"
 """Signs that take no room: they may stand within a word."""
@@ -84,7 +85,8 @@ def words_of(text: str) -> list[Word]:
     compounds = {place: whole for whole in _COMPOUND.finditer(text) for place in range(*whole.span())}
     for found in _PIECE.finditer(text):
         said = _plain(found[0])
-        value, kind = said, found.lastgroup
+        value = said
+        kind = found.lastgroup
         quoted = text.endswith(tuple(_OPENING), 0, found.start()) and text.startswith(
             tuple(_CLOSING), found.end()
         )

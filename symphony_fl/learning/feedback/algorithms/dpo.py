@@ -41,7 +41,8 @@ def dpo_loss(
     instead of label smoothing.
     """
     margins = beta * ((chosen - ref_chosen) - (rejected - ref_rejected))
-    label_loss, flipped_loss = -(1 - flipped) * logsigmoid(margins), -flipped * logsigmoid(-margins)
+    label_loss = -(1 - flipped) * logsigmoid(margins)
+    flipped_loss = -flipped * logsigmoid(-margins)
     losses = (label_loss - flipped_loss) / (1 - 2 * flipped) if robust else label_loss + flipped_loss
     return losses.mean()
 

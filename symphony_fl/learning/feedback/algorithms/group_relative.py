@@ -49,14 +49,16 @@ class GroupRelative:
     def learn(self, student: Student, judge: RewardModel, prompts: Sequence[str]) -> None:
         """Train for one round on fresh answers to these prompts, scored by ``judge``."""
         settings = student.gradient.settings
-        low, high = settings.clip_low, settings.clip_high
+        low = settings.clip_low
+        high = settings.clip_high
         for step, batch in enumerate(student.batches(len(prompts))):
             rows, sampled = student.sample([prompts[index] for index in batch], self.samples, step)
             rewards_NG = judge.rewards(rows).view(-1, self.samples)
             student.meter.add("reward", float(rewards_NG.mean()))
             logprobs = rows.logprobs(student.policy.forward(train=True))
             if self.leave_one_out:
-                advantages, old = rloo_advantages(rewards_NG).flatten(), sampled.logprobs.sum(dim=1)
+                advantages = rloo_advantages(rewards_NG).flatten()
+                old = sampled.logprobs.sum(dim=1)
                 student.step(rloo_loss(logprobs.sum(dim=1), old, advantages, low=low, high=high))
                 continue
             loss = grpo_loss(

@@ -21,7 +21,8 @@ from symphony_fl.learning.feedback.algorithms.reward_model import RewardModel
 from symphony_fl.learning.feedback.algorithms.student import Student
 from symphony_fl.learning.rl.adamw import AdamW
 
-_VALUE_RATE, _VALUE_STEPS = 0.01, 8  # the value head's learning rate and steps per batch
+_VALUE_RATE = 0.01  # the value head's learning rate
+_VALUE_STEPS = 8  # its steps per batch
 
 
 def generalized_advantages(
@@ -35,7 +36,8 @@ def generalized_advantages(
     next_values = torch.cat([values[:, 1:], torch.zeros_like(values[:, :1])], dim=1)
     last = mask.cumsum(dim=1) == mask.sum(dim=1, keepdim=True)
     td_errors = rewards.unsqueeze(1) * last + next_values - values  # temporal-difference errors
-    advantages, running = torch.zeros_like(td_errors), torch.zeros_like(rewards)
+    advantages = torch.zeros_like(td_errors)
+    running = torch.zeros_like(rewards)
     for position in reversed(range(td_errors.shape[1])):
         running = (td_errors[:, position] + decay * running) * mask[:, position]
         advantages[:, position] = running
@@ -65,7 +67,8 @@ class PPO:
         head: ValueHead | None = None
         for step, batch in enumerate(student.batches(len(prompts), -(-student.steps // self.epochs))):
             rows, sampled = student.sample([prompts[index] for index in batch], self.samples, step)
-            rewards, mask = judge.rewards(rows), rows.completion_mask
+            rewards = judge.rewards(rows)
+            mask = rows.completion_mask
             student.meter.add("reward", float(rewards.mean()))
             with torch.no_grad():
                 states = rows.states(student.policy.forward(train=False))[:, :-1]

@@ -30,7 +30,8 @@ class Pretraining:
     def learn(self, student: Student, contents: Sequence[Content]) -> None:
         """Train for one round on passages, capped per document so that long documents do not dominate."""
         texts = [content.text for content in contents if isinstance(content, Document)]
-        base, rng = student.policy.base, np.random.default_rng(student.seed)
+        base = student.policy.base
+        rng = np.random.default_rng(student.seed)
         length = LENGTH if base.context is None else min(LENGTH, base.context - 1)
         per_document = -(-student.steps * student.batch // len(texts))
         selected = []

@@ -35,7 +35,8 @@ def kl_divergence(reference: torch.Tensor, logits: torch.Tensor, mask: torch.Ten
 
 def _compute_token_kl(reference: torch.Tensor, logits: torch.Tensor) -> torch.Tensor:
     """Compute KL(reference || policy) per token from both logits: [..., V] -> [...]."""
-    ref_logprobs, logprobs = reference.log_softmax(dim=-1), logits.log_softmax(dim=-1)
+    ref_logprobs = reference.log_softmax(dim=-1)
+    logprobs = logits.log_softmax(dim=-1)
     return (ref_logprobs.exp() * (ref_logprobs - logprobs)).sum(dim=-1)
 
 

@@ -17,7 +17,9 @@ from symphony_fl.learning.rl.batches import TextRows
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.sampling import Rollout
 
-_BATCHES, _SAMPLES = 0x42, 0x53  # separate the random streams of a round
+# These separate the random streams of a round.
+_BATCHES = 0x42
+_SAMPLES = 0x53
 
 
 @dataclass(frozen=True)

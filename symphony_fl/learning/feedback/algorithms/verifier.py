@@ -39,7 +39,8 @@ class Verifier:
     def __init__(
         self, gradient: PolicyGradient, adapter: np.ndarray, *, samples: int = 8, beta: float = 0.1
     ) -> None:
-        self.policy, self.settings = gradient.policy, gradient.settings
+        self.policy = gradient.policy
+        self.settings = gradient.settings
         self.adapter = self.reference = adapter
         self.samples = samples
         self.beta = beta
@@ -73,9 +74,11 @@ class Verifier:
         comparisons = []
         for (a, tokens_a), (b, tokens_b) in zip(scores[::2], scores[1::2], strict=True):
             confidence = max(a, b) / max(a + b, _LEAST)
-            comparisons.append(
-                Comparison("tie" if a == b else "A" if a > b else "B", confidence, tokens_a + tokens_b)
-            )
+            tokens = tokens_a + tokens_b
+            if a == b:
+                comparisons.append(Comparison("tie", confidence, tokens))
+            else:
+                comparisons.append(Comparison("A" if a > b else "B", confidence, tokens))
         return comparisons
 
     def _sample_pairs(self, student: Student, tasks: Sequence[Task]) -> list[Preference]:
@@ -88,7 +91,8 @@ class Verifier:
             answers = rollout.texts[index * self.samples : (index + 1) * self.samples]
             rewards = [get_skill(task.skill).verify(task, text) for text in answers]
             if min(rewards) < max(rewards):
-                best, worst = int(np.argmax(rewards)), int(np.argmin(rewards))
+                best = int(np.argmax(rewards))
+                worst = int(np.argmin(rewards))
                 pairs.append(Preference(task.prompt, answers[best], answers[worst]))
         return pairs
 

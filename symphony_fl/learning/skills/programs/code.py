@@ -155,7 +155,8 @@ class CodeSkill:
             raise ProposalError("unparsable", "the calls are missing; expected '# f('")
         try:
             tree = parse_program(source.strip(), PROGRAM_CHARS)
-            count, unused = operations(tree), unused_parameters(tree)
+            count = operations(tree)
+            unused = unused_parameters(tree)
             program = canonical(tree)
             arguments = [
                 read_literals(call, VALUE_CHARS) for call in _parse_calls(f"f({rest}".partition("\n")[0])
@@ -177,7 +178,8 @@ class CodeSkill:
     def _level(self, difficulty: int) -> int:
         """Return the difficulty unchanged. Raises SkillError if it is out of range."""
         if difficulty not in self.difficulties:
-            first, last = self.difficulties[0], self.difficulties[-1]
+            first = self.difficulties[0]
+            last = self.difficulties[-1]
             raise SkillError(f"skill {self.name!r}: difficulty {difficulty} is outside {first}..{last}")
         return difficulty
 

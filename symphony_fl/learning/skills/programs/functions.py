@@ -125,7 +125,8 @@ SHOTS: dict[int, tuple[tuple[str, tuple[str, ...]], ...]] = {
 }
 """The proposer's few-shot programs by difficulty, each with six inputs."""
 
-_ONSETS, _VOWELS = "bcdfglmnprst", "aeiou"
+_ONSETS = "bcdfglmnprst"
+_VOWELS = "aeiou"
 
 
 @dataclass(frozen=True)

@@ -141,7 +141,8 @@ SHOTS: dict[int, tuple[Question, ...]] = {
 def draw_question(rng: np.random.Generator, difficulty: int) -> Question:
     """Draw a template, a pair of tables, and the columns and constants that fill the template."""
     parent, child = parse_schema(_DOMAINS[rng.integers(len(_DOMAINS))])
-    parent, child = _shuffle_columns(parent, rng), _shuffle_columns(child, rng)
+    parent = _shuffle_columns(parent, rng)
+    child = _shuffle_columns(child, rng)
     # the second table alone is as good a subject as the first, but only the first is referred to
     subject = child if difficulty < 3 and rng.random() < 0.5 else parent
     question, query = _TEMPLATES[difficulty][rng.integers(len(_TEMPLATES[difficulty]))]

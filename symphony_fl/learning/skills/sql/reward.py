@@ -51,7 +51,8 @@ def agrees_on_variants(
 
 def agrees(database: Database, gold: str, expected: Sequence[Row], query: str, limits: SqlLimits) -> bool:
     """Return whether a query returns `expected`, the rows of `gold`, on one database. Raises SqlError if it fails."""
-    expected, rows = canonicalize_rows(expected), canonicalize_rows(database.query(query, limits))
+    expected = canonicalize_rows(expected)
+    rows = canonicalize_rows(database.query(query, limits))
     if not (expected and rows):
         return expected == rows
     is_ordered = _parse_shared(gold).args.get("order")
@@ -66,7 +67,8 @@ def agrees(database: Database, gold: str, expected: Sequence[Row], query: str, l
 
 def fits(ranks: Sequence[Sequence[Row]], rows: Sequence[Row]) -> bool:
     """Return whether some order of columns makes `rows` a prefix of `ranks`, which are groups of unordered rows."""
-    width, columns = len(ranks[0][0]), list(zip(*rows, strict=True))
+    width = len(ranks[0][0])
+    columns = list(zip(*rows, strict=True))
     if len(columns) != width:
         return False
     ranked = [(rank, *row) for rank, group in enumerate(ranks) for row in group]
@@ -94,7 +96,8 @@ def _rank_rows(database: Database, query: str, count: int, limits: SqlLimits) ->
         output.alias.lower() if tree.key == "select" else output.output_name.lower()
         for output in tree.selects
     ]
-    positions, added = [], []
+    positions = []
+    added = []
     for key in (ordered.this for ordered in tree.args["order"].expressions):
         if key.is_int:
             positions.append(int(key.name) - 1)
@@ -121,7 +124,8 @@ def _is_arbitrary(database: Database, gold: str, limits: SqlLimits) -> bool:
     """Return whether a result depends on ties at a subquery's LIMIT, or on the row that stands for a group."""
     from sqlglot import exp
 
-    rows, results = database.query(gold, limits), []
+    rows = database.query(gold, limits)
+    results = []
     if not _parse_shared(gold).find(exp.Limit):
         results.append(database.query_reversed(gold, limits))
     for direction in ("ASC", "DESC"):

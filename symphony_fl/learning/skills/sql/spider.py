@@ -161,7 +161,8 @@ class SpiderWorld:
                 continue
             question = Question(self._headers[row["db_id"]], " ".join(row["question"].split()), query)
             levels.setdefault(level, []).append(question)
-        self._levels, self.dropped = levels, drop_counts.total()
+        self._levels = levels
+        self.dropped = drop_counts.total()
         if drop_counts:
             counts = ", ".join(f"{count} {reason}" for reason, count in drop_counts.most_common())
             message = "%s: %d of %d questions left out (%s), such as: %s"
@@ -218,7 +219,8 @@ def _format_header(entry: dict[str, Any]) -> str:
     """Format one database of `tables.json` as `db_id: table(column type, ...); ...; keys a.x = b.y`."""
     if not _DB_ID.fullmatch(entry["db_id"]):
         raise ValueError(f"db_id {entry['db_id']!r}: letters, digits and _ only")
-    tables, columns = entry["table_names_original"], entry["column_names_original"]
+    tables = entry["table_names_original"]
+    columns = entry["column_names_original"]
     table_columns: list[list[str]] = [[] for _ in tables]
     for (table, column), kind in zip(columns, entry["column_types"], strict=True):
         if table >= 0:  # the first column is *, of no table

@@ -25,7 +25,8 @@ _NAME = r"[a-z][a-z0-9_]{0,29}"
 _TABLE = re.compile(rf"({_NAME})\s*\(([^()]*)\)")
 _COLUMN = re.compile(rf"({_NAME})\s+(int|text|real)")
 _TYPES = {"int": "INTEGER", "text": "TEXT", "real": "REAL"}
-_TABLES, _COLUMNS = range(1, 5), range(2, 9)
+_TABLES = range(1, 5)
+_COLUMNS = range(2, 9)
 _FEWEST_ROWS = 7
 _NUMBER = re.compile(r"\d{1,9}(\.\d{0,9})?")
 

@@ -256,7 +256,8 @@ class Text2SQL:
     def _level(self, difficulty: int) -> int:
         """Return the difficulty unchanged. Raises SkillError if it is out of range."""
         if difficulty not in self.difficulties:
-            first, last = self.difficulties[0], self.difficulties[-1]
+            first = self.difficulties[0]
+            last = self.difficulties[-1]
             raise SkillError(f"skill {self.name!r}: difficulty {difficulty} is outside {first}..{last}")
         return difficulty
 

@@ -24,6 +24,7 @@ from symphony_fl.learning.executors.sql_guard import SqlError, SqlLimits
 Key = tuple[str, Sequence[str], str, Sequence[str | None]]
 """A foreign key: the child, its columns, the parent, and its columns or None for the primary key."""
 
+_P_KEEP_CONSTANT = 0.85  # probability that a unique column holds a given constant of the query
 _SIZES = (2, 4, 6, 9, 14)  # rows of a table
 _SCANNED_ROWS = 2000
 _PLACEHOLDERS: list[Cell] = [1, 2, 3]  # the values of an empty column
@@ -50,7 +51,8 @@ class Variants:
     def __init__(self, database: Database, trees: list[Any], limits: SqlLimits, keys: Sequence[Key]) -> None:
         from sqlglot import ErrorLevel, exp, parse_one
 
-        self._database, self._limits = database, limits
+        self._database = database
+        self._limits = limits
         self._entries: dict[str, Entry] = {}
         self._views: dict[str, str] = {}
         shared = set.intersection(
@@ -127,10 +129,8 @@ class Variants:
 
         lines = []
         for table in self._entries:
-            columns, order = (
-                [one for one in cells if one.table == table],
-                rng.sample(fill(table), len(fill(table))),
-            )
+            columns = [one for one in cells if one.table == table]
+            order = rng.sample(fill(table), len(fill(table)))
             values = "), (".join(
                 ", ".join(_write(cells[one][row]) for one in columns) or "0" for row in order
             )
@@ -155,10 +155,16 @@ class Variants:
         except SqlError as error:
             if error.reason == "forbidden":
                 return None
-            cells, collation = [], "BINARY"
+            cells = []
+            collation = "BINARY"
         values: list[Cell] = [cell for cell in dict.fromkeys(cells) if cell is not None]
         types = set(map(type, values))
-        affinity = "TEXT" if types == {str} else "REAL" if float in types else "NUMERIC"
+        if types == {str}:
+            affinity = "TEXT"
+        elif float in types:
+            affinity = "REAL"
+        else:
+            affinity = "NUMERIC"
         definition = f"{quote(name)} {affinity} COLLATE {collation}"
         column = _Column(
             table, name, values or _PLACEHOLDERS, definition, None in cells, len(values) == len(cells)
@@ -169,7 +175,8 @@ class Variants:
 
     def _resolve_keys(self, keys: Sequence[Key]) -> Iterator[tuple[list[_Column], list[_Column]]]:
         """Yield the own and the target columns of the given and the declared keys that the queries can see."""
-        entries, columns = self._entries, self._columns
+        entries = self._entries
+        columns = self._columns
         declared = [
             (name, owns, parent, to) for name in entries for parent, owns, to in entries[name].foreign
         ]
@@ -209,7 +216,8 @@ class Variants:
                 column.constants += columns[0].values[:3]
         for side in (side for side, named in sides if columns and not named and not side.find(exp.Select)):
             constant = self._database.query(f"SELECT {side.sql('sqlite')}", self._limits)[0][0]
-            is_like, operand = node.key == "like", next(side for side, named in sides if named).copy()
+            is_like = node.key == "like"
+            operand = next(side for side, named in sides if named).copy()
             for one in operand.find_all(exp.Column):
                 one.set("table", None)
             for column in columns if constant is not None else ():
@@ -229,7 +237,8 @@ class Variants:
 
 def _list_neighbours(column: _Column, constant: Cell) -> list[Cell]:
     """Return a constant in the form of a column's values, followed by the values just below and above it."""
-    sample, text = str(column.values[0]), str(constant).rstrip("%-")
+    sample = str(column.values[0])
+    text = str(constant).rstrip("%-")
     with suppress(ValueError, OverflowError):
         if _DAY.match(sample):
             day = date.fromisoformat(text[:10] + "0000-01-01"[len(text) :])
@@ -248,7 +257,7 @@ def _list_neighbours(column: _Column, constant: Cell) -> list[Cell]:
 def _draw_cells(column: _Column, size: int, rng: random.Random) -> list[Cell]:
     """Draw a column's cells from few or many of its values, and from its constants."""
     if column.is_unique:
-        constants = [cell for cell in dict.fromkeys(column.constants) if rng.random() < 0.85]
+        constants = [cell for cell in dict.fromkeys(column.constants) if rng.random() < _P_KEEP_CONSTANT]
         rng.shuffle(constants)
         real = rng.sample(column.values, min(size, len(column.values)))
         spare = map(str, range(size)) if isinstance(column.values[0], str) else range(size)

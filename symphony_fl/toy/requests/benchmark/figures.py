@@ -55,16 +55,20 @@ def measured(rows: Sequence[Row], interpreter: Interpreter) -> dict[str, Any]:
     """
     right: dict[str, list[bool]] = defaultdict(list)
     asked: Counter[tuple[bool, bool]] = Counter()  # (was ambiguous, was asked back) -> requests
-    seconds, worked, beyond = [], [], 0
+    seconds = []
+    worked = []
+    beyond = 0
     for row in rows:
-        began, began_work = time.perf_counter(), time.process_time()
+        began = time.perf_counter()
+        began_work = time.process_time()
         outcome, clauses = _read(interpreter, row.text)
         seconds.append(time.perf_counter() - began)
         worked.append(time.process_time() - began_work)
         beyond += outcome == "understood" and question_about(clauses) is not None
         asked[row.kind == "ambiguous", outcome == "asked back"] += 1
         right[row.kind].append(is_right(row, outcome, clauses))
-    hits, wrong = asked[True, True], asked[True, False] + asked[False, True]
+    hits = asked[True, True]
+    wrong = asked[True, False] + asked[False, True]
     return {
         "requests": len(rows),
         "right": {kind: sum(found) / len(found) for kind, found in right.items()},

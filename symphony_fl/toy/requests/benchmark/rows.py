@@ -72,7 +72,8 @@ def _row(told: Mapping[str, Any]) -> Row:
 
 
 def _step(told: Mapping[str, Any], number: int) -> Wanted:
-    skill, on = told["skill"], tuple(told["on"])
+    skill = told["skill"]
+    on = tuple(told["on"])
     if skill not in _VALUES:
         raise ValueError(f"skill = {skill!r}: must be one of {', '.join(_VALUES)}")
     if len(on) != _VALUES[skill]:

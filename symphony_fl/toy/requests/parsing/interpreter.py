@@ -72,7 +72,8 @@ class ParsingInterpreter:
             The text asks for nothing that the network offers, for something that other networks do, or for too many
             steps, or is too long.
         """
-        words, plain = words_of(text), _ALPHABET.sub(_backwards, text)
+        words = words_of(text)
+        plain = _ALPHABET.sub(_backwards, text)
         read = words_of(plain)
         parsed = self._parser.parse(read) if read else None
         steps = chained(self._parser, plain, read, self._meant(parsed, read, plain)) if parsed else ()

@@ -45,8 +45,11 @@ def symbols_of(steps: Sequence[ParsedStep]) -> list[int]:
     program = []
     for number, step in enumerate(steps):
         for place, skill in enumerate(step.skills):
-            program += [OR] * (place > 0) + [SYMBOLS.index(skill)]
-        program += [UNCLEAR] * (not step.skills)
+            if place > 0:
+                program.append(OR)
+            program.append(SYMBOLS.index(skill))
+        if not step.skills:
+            program.append(UNCLEAR)
         for argument in step.arguments:
             if isinstance(argument, str):
                 program.append(SYMBOLS.index(f"-{number - int(argument[1:])}"))
@@ -65,7 +68,8 @@ class Program:
     """
 
     def __init__(self, words: int, signs: frozenset[int] = frozenset()) -> None:
-        self._words, self._signs = words, signs
+        self._words = words
+        self._signs = signs
         self._skills: list[str] = []
         self._arguments: list[Argument] = []
         self.steps: list[ParsedStep] = []
@@ -75,8 +79,11 @@ class Program:
     def copy(self) -> Program:
         """One that can go on in another way."""
         other = Program(self._words, self._signs)
-        other._skills, other._arguments = [*self._skills], [*self._arguments]
-        other.steps, other.ended, other._asks = [*self.steps], self.ended, self._asks
+        other._skills = [*self._skills]
+        other._arguments = [*self._arguments]
+        other.steps = [*self.steps]
+        other.ended = self.ended
+        other._asks = self._asks
         return other
 
     def allowed(self) -> list[int]:
@@ -112,7 +119,9 @@ class Program:
             self._arguments.append(self._argument(symbol))
             if len(self._arguments) == (2 if self._skills and self._skills[0] in SUMS else 1):
                 self.steps.append(ParsedStep(tuple(self._skills), tuple(self._arguments)))
-                self._skills, self._arguments, self._asks = [], [], "step"
+                self._skills = []
+                self._arguments = []
+                self._asks = "step"
 
     def _others(self) -> list[str]:
         """Skills that take the same as those that the step has."""

@@ -78,7 +78,8 @@ class Decomposer:
 
 def _inputs(operation: Operation, clauses: Sequence[Clause], unused: list[int]) -> list[tuple[Part, ...]]:
     """What the operation is applied to, once for each time that it is done."""
-    takes, values = operation.cards[0].takes, operation.values
+    takes = operation.cards[0].takes
+    values = operation.values
     if takes == "text":
         return [values]
     if takes == "numbers":
@@ -109,7 +110,8 @@ def _in_order(reading: Reading) -> list[Operation]:
     """The operations in the order in which they can be done."""
     operations = _with_inner_sums(_with_told_numbers(reading), reading)
     order = operations[:1]
-    waiting, missing = order[0], _missing(order[0])
+    waiting = order[0]
+    missing = _missing(order[0])
     for before, operation in pairwise(operations):
         said = _joined(reading, before.end, operation.end)
         started = before is operations[0] or reading.words[before.start - 1].text in _SENTENCE_ENDS
@@ -132,7 +134,8 @@ def _in_order(reading: Reading) -> list[Operation]:
             missing -= 1
             continue
         order.append(operation)
-        waiting, missing = operation, _missing(operation)
+        waiting = operation
+        missing = _missing(operation)
     return order
 
 
@@ -144,7 +147,8 @@ def _missing(operation: Operation) -> int:
 def _with_told_numbers(reading: Reading) -> list[Operation]:
     """The first number may be told in a clause of its own: "I have 24 apples, buy 3 more"."""
     operations = list(reading.operations)
-    first, second = operations[0], operations[min(1, len(operations) - 1)]
+    first = operations[0]
+    second = operations[min(1, len(operations) - 1)]
     if (
         first is not second
         and _needs(first) == _needs(second) == 2
@@ -159,7 +163,8 @@ def _with_told_numbers(reading: Reading) -> list[Operation]:
 def _with_inner_sums(operations: list[Operation], reading: Reading) -> list[Operation]:
     """The largest digit of 36 + 3 is that of their sum."""
     for place, (outer, inner) in enumerate(pairwise(operations)):
-        last, sign = reading.words[outer.end - 1], reading.words[inner.start].text
+        last = reading.words[outer.end - 1]
+        sign = reading.words[inner.start].text
         if (
             outer.cards[0].takes == "digits"
             and outer.values == (last.whole,)

@@ -132,7 +132,10 @@ def argument_features(words: Sequence[Word], vocabulary: Vocabulary) -> list[Arg
     quotes = any(word.quoted and word.kind == "word" for word in words)
     found = []
     for i, word in enumerate(words):
-        before2, before, after, after2 = shown[i], shown[i + 1], shown[i + 3], shown[i + 4]
+        before2 = shown[i]
+        before = shown[i + 1]
+        after = shown[i + 3]
+        after2 = shown[i + 4]
         kind = "n" if word.kind == "number" else "w"
         names = [
             f"{kind}bias",

@@ -141,7 +141,8 @@ class Reader:
             chances[0] = 1.0  # "dbca: sort, then reverse"
         found: list[tuple[tuple[SkillCard, ...], range]] = []
         around: list[range] = []
-        undone, refused = [], ""
+        undone = []
+        refused = ""
         for start, end, label in self._segmenter.steps(words, chances, items):
             cards = tuple(card for name in label.split("|") for card in self._named.get(name, ()))
             said = text[words[start].start : words[end - 1].end]
@@ -153,7 +154,8 @@ class Reader:
                 cards = self._fitting(words, chances)  # "the same as last time": its author has to say what
             elif found and cards and _OR in (words[start].text, words[start - 1].text):
                 before, places = found.pop()  # "sort or reverse it": one of them is meant
-                cards, start = tuple(dict.fromkeys((*before, *cards))), places.start
+                cards = tuple(dict.fromkeys((*before, *cards)))
+                start = places.start
             if cards:
                 found.append((cards, range(start, end)))
                 continue
@@ -168,7 +170,9 @@ class Reader:
             cards = tuple(card for card in self.cards if question_of(card, (only.whole,)))
             found, undone = ([(cards, range(len(words)))], []) if cards else ([], undone)
         if not found and (cards := self._compared(text)):
-            found, refused, undone = [(cards, range(len(words)))], "", []
+            found = [(cards, range(len(words)))]
+            refused = ""
+            undone = []
         told = {takes: _told(takes, words, chances, around, found) for takes in _TAKES}
         operations = tuple(
             _operation(cards, text, words, chances, places, LIKELY["word"] if told["word"] else least)
@@ -230,7 +234,9 @@ def _operation(
     places: range,
     least: float,
 ) -> Operation:
-    start, end, takes = places.start, places.stop, cards[0].takes
+    start = places.start
+    end = places.stop
+    takes = cards[0].takes
     if takes == "text":
         return Operation(start, end, cards, (text[words[start].start : words[end - 1].end],))
     said = " ".join("#" if words[i].kind == "number" else words[i].text for i in places)

@@ -122,7 +122,8 @@ class Segmenter:
         own, pairs, gaps = (np.vstack([np.zeros_like(one[:1]), one.cumsum(0)]) for one in (own, pairs, gaps))
         best = np.zeros(len(words) + 1)
         found: list[Segment] = []
-        cuts, cut_at = frozenset(breaks), 0
+        cuts = frozenset(breaks)
+        cut_at = 0
         for end in range(1, len(words) + 1):
             cut_at = end - 1 if end - 1 in cuts else cut_at
             start = np.arange(max(cut_at, end - LONGEST), end)
@@ -200,7 +201,12 @@ class Segmenter:
         given = [i for i in given if words[i].quoted] or given
         numbers = [i for i in given if words[i].kind == "number"]
         several = label in ("add", "subtract") and len(numbers) > 2
-        first = numbers[1] if several else given[-1] if given else end
+        if several:
+            first = numbers[1]
+        elif given:
+            first = given[-1]
+        else:
+            first = end
         for place in range(first + 1, end - 1):
             if words[place].text not in _JOINTS or _lists_more(words[place:end], arguments[place:end]):
                 continue
