@@ -149,6 +149,73 @@ MAY_IMPORT = {
 }
 """Which rooms of a package a room may import. No room imports `cli`."""
 
+PERIPHERY = (
+    "gateways",
+    "learning.feedback",
+    "requests",
+    "society",
+    # Modules elsewhere that exist only for these packages
+    "build.feedback",
+    "build.feedback_checks",
+    "cli.ask",
+    "cli.demo",
+    "cli.feedback",
+    "cli.gateway",
+    "cli.impact",
+    "cli.ledger",
+    "edge.society",
+    "learning.judges.dual_evaluation",
+    "learning.prompts.guidance",
+    "serving.assistant",
+    "serving.device_network",
+    "serving.lessons",
+    "serving.local_network",
+    "clients.agents.agent_ledger",
+    "clients.agents.answering",
+    "clients.transport.feedback_link",
+    "clients.transport.request_service",
+    "clients.transport.resource_checks",
+    "clients.transport.society_node",
+)
+"""Routing, requests, gateways and feedback. Names omit `symphony_fl.`."""
+
+CORE_TO_PERIPHERY = {
+    "symphony_fl": {"requests.readers"},
+    "build.checks": {"build.feedback_checks"},
+    "build.preflight": {"build.feedback_checks"},
+    "cli.adapters": {"cli.gateway"},
+    "cli.main": {"cli.ask", "cli.demo", "cli.feedback", "cli.gateway", "cli.ledger"},
+    "cli.predict": {"cli.gateway"},
+    "cli.results": {"cli.gateway"},
+    "cli.routing": {"cli.gateway"},
+    "cli.teach": {"cli.gateway"},
+    "serving.completions": {"requests.aggregation", "requests.payload", "requests.request"},
+    "serving.confidence": {"society.calibration"},
+    "serving.finished_run": {"requests.request"},
+    "serving.panel": {"serving.local_network"},
+    "serving.predict_file": {"requests.aggregation"},
+    "serving.predictor": {"requests.aggregation"},
+    "serving.responder": {
+        "learning.feedback.records",
+        "learning.prompts.guidance",
+        "requests.payload",
+        "requests.request",
+        "society.calibration",
+    },
+    "clients.agents.agent": {"build.feedback", "clients.agents.agent_ledger"},
+    "clients.agents.evaluation": {"society.calibration"},
+    "clients.agents.layers": {"clients.agents.agent_ledger"},
+    "clients.service.agent_process": {"clients.transport.request_service", "edge.society"},
+    "clients.service.scheduler": {"clients.transport.request_service", "society.actions"},
+    "clients.service.service": {"society.actions"},
+    "clients.transport.peer_to_peer": {
+        "clients.transport.request_service",
+        "clients.transport.resource_checks",
+        "society.actions",
+    },
+}
+"""The core's imports of the periphery. This list may only shrink: move shared code into the core instead."""
+
 
 def _room(module: str) -> tuple[str, str]:
     package, _, rest = module.partition(".")
@@ -198,6 +265,25 @@ def test_no_module_imports_itself_through_others() -> None:
         graph.add_edges_from((name, other) for other in imported)
     cycles = [sorted(group) for group in networkx.strongly_connected_components(graph) if len(group) > 1]
     assert cycles == []
+
+
+def _is_within(module: str, packages: tuple[str, ...]) -> bool:
+    name = module.removeprefix("symphony_fl.")
+    return any(name == package or name.startswith(f"{package}.") for package in packages)
+
+
+def test_the_core_has_no_new_imports_of_the_periphery() -> None:
+    modules = {name: path for folder in OURS for name, path in _modules(folder).items()}
+    actual = {
+        (module.removeprefix("symphony_fl."), other.removeprefix("symphony_fl."))
+        for module, imported in _module_imports(modules).items()
+        if not _is_within(module, (*PERIPHERY, "benchmarks", "toy"))
+        for other in imported
+        if _is_within(other, PERIPHERY)
+    }
+    allowed = {(module, other) for module, others in CORE_TO_PERIPHERY.items() for other in others}
+    assert not actual - allowed, "new imports of routing, requests, gateways or feedback"
+    assert not allowed - actual, "remove these from CORE_TO_PERIPHERY"
 
 
 def test_only_benchmarks_import_the_toy():
