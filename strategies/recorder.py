@@ -57,7 +57,7 @@ class Recorder:
     With `direct`, agents exchange messages that the server does not see; its bytes are recorded as the
     receivers report them. `places` counts the agents and the late joiners. A `mismatch` metric above
     `mismatch_limit` causes one warning. `rounds` is 0 for an open-ended run. `has_answers` is false if the
-    scores are rescaled rewards.
+    scores are rescaled rewards. Evaluations must score each of `skills`.
     """
 
     def __init__(
@@ -261,7 +261,7 @@ class Recorder:
         """
         agents, scores_NS = skill_scores(self.history, round, self._skills)
         metrics = self._compute_round_metrics(round)
-        if agents:
+        if agents and self._skills:
             metrics |= network_figures(scores_NS)
             means = zip(self._skills, scores_NS.mean(axis=0).tolist(), strict=True)
             metrics |= {f"accuracy_skill/{skill}": mean for skill, mean in means}
@@ -315,7 +315,7 @@ class Recorder:
                 value = self.history.mean(kind, name, round).get(round)
                 if value is not None:
                     metrics.setdefault(name, value)
-        accuracies = [e.metrics["accuracy/mean"] for e in self.history.events("evaluate", round)]
+        accuracies = [event.metrics["accuracy/mean"] for event in self.history.list_scored(round)]
         if accuracies:
             metrics["accuracy/min"] = min(accuracies)
         sent = sum(self.history.total("bytes/sent", round).values()) / self._agents
@@ -379,7 +379,10 @@ def _parse_direct_bytes(metrics: Mapping[str, float], agents: int) -> dict[int, 
 
 def _check_accuracies(metrics: Mapping[str, float], skills: Sequence[str]) -> None:
     """Raise MessageError for a missing or impossible accuracy or row count, which would corrupt network metrics."""
-    for name in ("accuracy/mean", *(f"accuracy/{skill}" for skill in skills)):
+    names = [f"accuracy/{skill}" for skill in skills]
+    if names or "accuracy/mean" in metrics:
+        names.insert(0, "accuracy/mean")
+    for name in names:
         value = metrics.get(name)
         if value is None or not 0 <= value <= 1:
             raise MessageError(f"metrics: {name} = {value}: must be present and in [0, 1]")

@@ -100,7 +100,7 @@ def publish(
         if any(rows.has_tools for rows in recipe.tasks.rows):
             tracker.traces([row for row in completions if (row.round, row.split) == completions[-1][:2]])
     if history.rounds("evaluate"):
-        if recipe.tracking.plots:
+        if recipe.tracking.plots and recipe.has_scores:
             from symphony_fl.reports.plots import plot_run  # loads matplotlib
 
             for picture in plot_run(history, folder / "plots", recipe):
@@ -144,6 +144,8 @@ def _count_samples(recipe: Recipe, history: History) -> int:
 def _summarize_learning(recipe: Recipe, history: History) -> dict[str, Any]:
     """Return the result's items about validation, early stopping, forgetting, KL, fields and completions."""
     summary: dict[str, Any] = {} if recipe.has_answers else {"has_answers": False}
+    if not recipe.has_scores:
+        summary["has_scores"] = False
     trained = max(history.rounds("train"), default=0)
     if (stop := history.get("stop", trained, 0)) is not None and trained < recipe.rounds:
         summary["stopped_by"] = next(
@@ -199,7 +201,7 @@ def _compute_honest_accuracy(recipe: Recipe, history: History) -> dict[str, floa
     """Return the honest agents' accuracy on the skills that they train, if the run has Byzantine agents."""
     honest = [agent for agent in range(recipe.agents) if agent not in recipe.adversary.agents]
     evaluated = history.rounds("evaluate")
-    if not recipe.adversary.agents or not evaluated:
+    if not recipe.adversary.agents or not evaluated or not recipe.has_scores:
         return {}
     skills = {skill for agent in honest for skill in recipe.skills_of(agent)}
     accuracies = [
@@ -269,7 +271,7 @@ def _summarize_expertise(recipe: Recipe, history: History) -> dict[str, dict[str
     Empty where nothing was evaluated, or all have the same skills.
     """
     skills = recipe.tasks.skills
-    if not history.rounds("evaluate"):
+    if not (history.rounds("evaluate") and recipe.has_scores):
         return {}
     agents, scores_NS = skill_scores(history, history.rounds("evaluate")[-1], skills)
     own_NS = np.array([[skill in recipe.skills_of(agent) for skill in skills] for agent in agents])
@@ -339,6 +341,6 @@ def _publish_capabilities(
     dids = {member.agent: member.did for member in roster.members()}
     if len(dids) < count_recorded_agents(folder, recipe.agents):
         return  # a resumed run failed to gather its agents again
-    tasks = recipe.tasks
-    vectors = capability_vectors(history, history.rounds("evaluate")[-1], tasks.skills, tasks.held_out)
+    skills = recipe.tasks.skills if recipe.has_scores else ()
+    vectors = capability_vectors(history, history.rounds("evaluate")[-1], skills, recipe.tasks.held_out)
     tracker.artifact(write_json(folder / "capabilities.json", by_did(vectors, dids)))

@@ -174,7 +174,7 @@ def _run_strategy(grid: Grid, run: Run, roster: Roster, history: History, tracke
         agents=recipe.agents,
         rounds=rounds,
         evaluate_every=recipe.tasks.evaluate_every,
-        skills=recipe.tasks.skills,
+        skills=recipe.tasks.skills if recipe.has_scores else (),
         direct=recipe.exchange.transport != "superlink",
         places=recipe.capacity,
         mismatch_limit=max(map(derive_mismatch_limit, recipe.list_cohorts())),

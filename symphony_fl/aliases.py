@@ -168,6 +168,10 @@ ALIASES: dict[str, str | int | tuple[str, ...]] = {
     "serving.retrieval": "sources.documents.retrieval",
     "training.inference": "sources.rows.inference",
     "training.label_counts": "sources.rows.label_counts",
+    # 0.4
+    "build.privacy:check_units": "build.exposure:check_units",
+    "learning.privacy.mechanism:AT_ONCE": "learning.privacy.pass_size:AT_ONCE",
+    "learning.privacy.mechanism:ENTRIES": "learning.privacy.pass_size:ENTRIES",
 }
 """Old path -> current path, below `symphony_fl`. A package includes its modules.
 

@@ -47,8 +47,9 @@ class Result:
 
     @property
     def accuracy(self) -> float:
-        """Mean held-out accuracy of the agents at the end, in [0, 1]."""
-        return float(self.figures["accuracy_after"])
+        """Mean held-out accuracy of the agents at the end, in [0, 1]; NaN for a private run without test rows."""
+        accuracy = self.figures["accuracy_after"]
+        return float("nan" if accuracy is None else accuracy)
 
     def history(self) -> DataFrame:
         """Return one row per agent and event.

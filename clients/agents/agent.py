@@ -262,14 +262,16 @@ class Agent(BaseAgent):
             self.recipe, self.policy, self.number, round, self.initial, self.feedback
         )
         self.metrics |= task_metrics | feedback_metrics
-        if self.recipe.cohorts.models:
-            self.metrics[f"accuracy_cohort/{self.recipe.cohort}"] = task_metrics["accuracy/mean"]
-        for layer in self._layers:
-            layer.record_evaluation(task_metrics, solved)
+        averaged = {"num-examples": float(max(1, len(solved)))}
+        if solved:
+            averaged["accuracy"] = task_metrics["accuracy/mean"]
+            if self.recipe.cohorts.models:
+                self.metrics[f"accuracy_cohort/{self.recipe.cohort}"] = task_metrics["accuracy/mean"]
+            for layer in self._layers:
+                layer.record_evaluation(task_metrics, solved)
         self.trace.evaluated(round, self.state.adapter - self.initial)
         if round == self.recipe.rounds and self._has_journal:
             self.commit()  # so that a finished run's state includes every merged update
-        averaged = {"num-examples": float(len(solved)), "accuracy": task_metrics["accuracy/mean"]}
         return Report(averaged, self.metrics, evaluated, solved=solved)
 
     def _improve(self, round: int, steps: int, scale: float) -> dict[str, float]:

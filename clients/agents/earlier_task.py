@@ -33,6 +33,9 @@ def evaluate_earlier_task(policy: Policy, recipe: Recipe, round: int, shared: Pa
         earlier = load_run_of_adapter(Path(recipe.adapter.start).expanduser())
         if earlier is None or not earlier.tasks.rows:
             return {}
+        is_private = recipe.privacy.epsilon or earlier.privacy.epsilon
+        if is_private and not all(rows.test for rows in earlier.tasks.rows):
+            raise SkillError("it has no test rows, and its training rows may be protected")
         tasks, asking = held_out_tasks(earlier), earlier
         tasks = random.Random(0).sample(tasks, min(len(tasks), MAX_ROWS))
         if round and _extends_labels(recipe, earlier):

@@ -47,9 +47,12 @@ def evaluation(
     if metrics and (best := read_best_adapter(folder)) is not None:
         _export_adapter(policy, folder / LAST_ADAPTER)
         policy.set(best.adapter)
+    if not (tasks := held_out_tasks(recipe)):  # all rows are protected
+        _export_adapter(policy, folder / "adapter")
+        return audit, ""
     start = time.perf_counter()
     shared = open_shared_folder(folder, round, drop_earlier=not recipe.asynchronous)
-    tasks, with_loss = held_out_tasks(recipe), round > 0 and recipe.has_targets
+    with_loss = round > 0 and recipe.has_targets
     answers = answer_tasks(policy, recipe, tasks, recipe.learner.max_new_tokens, shared, with_loss=with_loss)
     accuracies, solved = _summarize_answers(answers, recipe, number)
     metrics |= accuracies | audit | {"seconds/evaluate": time.perf_counter() - start}

@@ -6,7 +6,7 @@ checks.py           rejects incompatible or ineffective options before a run sta
 learners.py         policy, memory, sampler, learner, shared reward of an agent
 local_data.py       a device's own data and reward functions in place of the recipe's
 cohorts.py          the choice of an agent's model, and the checks of a run with several
-privacy.py          the checks and the learner of a private run
+privacy.py          the checks and the learner of a private run; exposure.py: warnings about its real units
 preflight.py        checks and warnings that need the data or the tokenizer
 resources.py        device, threads and memory budget of an agent; placement.py: of several, on accelerators
 model_size.py       the memory that a model needs, and settings that reduce it

@@ -100,6 +100,7 @@ def build_row_skill(recipe: Recipe, options: RowsOptions, agent: int = 0) -> Pro
         has_levels=rows.levels == "auto"
         and not recipe.privacy.epsilon,  # an unknown label would fail visibly
         keeps_duplicates=bool(recipe.privacy.epsilon),
+        privacy_unit=recipe.privacy.unit if recipe.privacy.epsilon else None,
         canaries=recipe.privacy.canaries,
         partition=Partition() if rows.partition == "none" else partition,
         rewards=RewardFunctions(tuple(rows.rewards), weights) if rows.rewards else None,

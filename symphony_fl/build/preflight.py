@@ -15,9 +15,9 @@ import numpy as np
 
 from symphony_fl import registry
 from symphony_fl.build.components import build_row_skill, install_sources
+from symphony_fl.build.exposure import check_units
 from symphony_fl.build.feedback_checks import check_feedback_file
 from symphony_fl.build.local_data import localize_rows
-from symphony_fl.build.privacy import check_units
 from symphony_fl.build.resources import check_local_memory
 from symphony_fl.build.sources import (
     Report,
@@ -181,7 +181,7 @@ def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
         )
     if test is not None and evaluated > recipe.tasks.held_out:
         report(f"{skill.name}: tasks.held_out does not limit test data; a smaller test file evaluates faster")
-    if test is None and evaluated < recipe.tasks.held_out:
+    if test is None and not skill.is_protected and evaluated < recipe.tasks.held_out:
         report(
             f"{skill.name}: the held-out tenth has fewer rows than tasks.held_out; name test data for more"
         )

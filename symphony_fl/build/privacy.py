@@ -10,16 +10,14 @@ from typing import TYPE_CHECKING
 
 from symphony_fl.build.allowed_values import AllowedValues, check_allowed_values
 from symphony_fl.build.components import build_row_skill
-from symphony_fl.build.sources import Report, get_source
+from symphony_fl.build.sources import get_source
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
 from symphony_fl.data.seed_questions import read_seed_questions
 from symphony_fl.environment import MissingExtraError, require_extra
-from symphony_fl.learning.privacy.accounting import Steps, compute_epsilon
+from symphony_fl.learning.privacy.accounting import Cost, price_plan
 from symphony_fl.learning.privacy.budget import charge_step, read_budget
 from symphony_fl.learning.privacy.units import list_units
-from symphony_fl.learning.skills import SkillError
-from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 
 if TYPE_CHECKING:
     from symphony_fl.learning.privacy.public_start import PublicStart
@@ -58,6 +56,11 @@ def get_batch(recipe: Recipe) -> int:
 def compute_rate(recipe: Recipe) -> float:
     """Return the probability that a step takes a unit. It comes from the recipe, since the true count is private."""
     return min(1.0, get_batch(recipe) / recipe.privacy.units)
+
+
+def compute_plan_cost(recipe: Recipe) -> Cost:
+    """Return the part of the run's budget that its plan has spent."""
+    return price_plan(recipe.privacy.plan_epsilon, recipe.privacy.delta)
 
 
 def can_prepare_start(recipe: Recipe) -> bool:
@@ -102,6 +105,10 @@ def check_privacy(recipe: Recipe, *, local: bool) -> None:
     check_allowed_values(recipe, PRIVATE_VALUES, "privacy.epsilon (--epsilon)")
     if not options.units:
         raise RecipeError("privacy.units: must be set to about the number of an agent's rows or units")
+    if options.plan_epsilon >= options.epsilon:
+        raise RecipeError(
+            f"privacy.plan_epsilon = {options.plan_epsilon:g}: must be below privacy.epsilon, of which it is a part"
+        )
     if options.has_public_start and not can_prepare_start(recipe):
         raise RecipeError(
             "privacy.whiten, privacy.warm_start: need a new adapter of the kind lora, and no tools"
@@ -118,28 +125,6 @@ def check_privacy(recipe: Recipe, *, local: bool) -> None:
         raise LocalRecipeError(str(error), "privacy.epsilon: this device lacks the privacy extra") from None
 
 
-def check_units(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
-    """Warn if this machine's units or the run's steps do not match the plan. Raises SkillError for shared rows."""
-    options, rows = recipe.privacy, recipe.tasks.rows[0]
-    is_divided = len(set(rows.files)) >= recipe.places if rows.files else rows.partition != "none"
-    if not (is_divided or recipe.places == 1 or recipe.autonomous or skill.source != rows.source):
-        raise SkillError("privacy: agents must not share rows; give one file per agent, or a partition")
-    if not options.epsilon:
-        return
-    counts = [len(list_units(part, options.unit)) for part in skill.list_parts()]
-    if not options.units / 3 <= (mean := sum(counts) / len(counts)) <= 3 * options.units:
-        report(
-            f"warning: privacy.units is {options.units:,}, but an agent has {mean:,.0f}; the guarantee holds, but a "
-            f"step takes about {mean * compute_rate(recipe):,.0f} instead of {get_batch(recipe):,}"
-        )
-    planned = Steps(options.noise, compute_rate(recipe), recipe.rounds * recipe.learner.steps)
-    if (needed := compute_epsilon([planned], options.delta)) > options.epsilon:
-        report(
-            f"warning: {recipe.rounds} rounds would spend epsilon {needed:.3g}; agents stop training at "
-            f"{options.epsilon:g}, and then only receive"
-        )
-
-
 def make_private(learner: Learner, recipe: Recipe, agent: int, folder: Path, run: str) -> Learner:
     """Return the private learner that replaces `learner`. It charges the budget in `folder` for `run`."""
     from symphony_fl.learning.privacy.learner import PrivateLearner
@@ -148,14 +133,23 @@ def make_private(learner: Learner, recipe: Recipe, agent: int, folder: Path, run
     assert isinstance(learner, GRPO)  # ensured by check_privacy
     options, rate = recipe.privacy, compute_rate(recipe)
     skill = build_row_skill(recipe, recipe.tasks.rows[0], agent)
-    charge = partial(charge_step, folder, run, options.noise, rate, options.epsilon, options.delta)
+    charge = partial(
+        charge_step,
+        folder,
+        run,
+        options.noise,
+        rate,
+        options.epsilon,
+        options.delta,
+        compute_plan_cost(recipe),
+    )
     units = list_units(skill, options.unit)
     return PrivateLearner(learner, skill, units, rate, options.clip, options.noise, charge, options.layers)
 
 
 def measure_spending(recipe: Recipe, folder: Path, run: str, withheld: int) -> dict[str, float]:
     """Return the metrics of a private round, of whose steps the budget did not cover `withheld`."""
-    epsilon = compute_epsilon(read_budget(folder).runs.get(run, ()), recipe.privacy.delta)
+    epsilon = read_budget(folder).compute_run_total(run, recipe.privacy.delta)
     return {
         "privacy/epsilon": epsilon,
         "privacy/delta": recipe.privacy.delta,

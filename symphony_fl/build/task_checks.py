@@ -156,7 +156,8 @@ def _load_rows(recipe: Recipe, options: RowsOptions) -> None:
         for data in (skill.load_rows(progress), skill.load_test(progress)):
             if data is not None and data.examples.conversational and recipe.tasks.prompt != "chat":
                 raise SkillError(f"rows of {rows.name!r} are lists of messages; set tasks.prompt=chat")
-        _ = skill.rows_by_level
+        if not skill.is_protected:  # the public rows of a plan need no unit; see `check_units`
+            _ = skill.rows_by_level
         if recipe.selfplay.name == "votes":
             skill.count_unlabelled()
         if skill.rewards is not None:

@@ -206,8 +206,15 @@ def up(
         list[str] | None,
         typer.Option(metavar="[NAME=]PATH", help="Like --data, for rows whose solutions peers may exchange."),
     ] = None,
+    real_cells: Annotated[
+        bool,
+        typer.Option(
+            "--real-cells", help="Allow training on your database's real cells, which peers can learn."
+        ),
+    ] = False,
 ) -> int:
     """Join a run of `train --peers`, or connect this device to a network until stopped."""
+    from symphony_fl.config.allowed import REAL_CELLS
     from symphony_fl.config.bindings import Bindings
     from symphony_fl.config.resources import parse_memory
     from symphony_fl.edge.bindings import lacks_name, parse_bindings, parse_skill_bindings
@@ -229,7 +236,10 @@ def up(
     if yes and not join:
         raise typer.BadParameter("needs --join", param_hint="--yes")
     bindings = Bindings() if is_peer else parse_bindings(*inputs)
-    options = (threads or 0, longest, direct, announce, model or [], source or [], bindings, budget)
+    sources = list(source or ())
+    if real_cells:
+        sources.append(REAL_CELLS)
+    options = (threads or 0, longest, direct, announce, model or [], sources, bindings, budget)
     needs = Needs(memory, disk, accelerator)
     folder = Path(device) if device else symphony_folder() / "device"
     root = Path(root_certificates).expanduser().resolve() if root_certificates else None

@@ -13,9 +13,10 @@ from pathlib import Path
 import typer
 
 from symphony_fl.build.cohorts import choose_cohort
+from symphony_fl.build.privacy import compute_plan_cost
 from symphony_fl.build.resources import check_budget, resolve_resources, set_local_resources
 from symphony_fl.cli.arguments import write_result
-from symphony_fl.config.allowed import Allowed
+from symphony_fl.config.allowed import REAL_CELLS, Allowed
 from symphony_fl.config.bindings import Bindings
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, load_recipe, recipe_from_json
@@ -40,7 +41,7 @@ from symphony_fl.identity.did_key import generate_private_key
 from symphony_fl.launch.flower import new_run_folder
 from symphony_fl.launch.prebuild import download_models
 from symphony_fl.launch.run_directory import AGENTS, RECIPE, check_tracking
-from symphony_fl.learning.privacy.budget import read_budget
+from symphony_fl.learning.privacy.budget import charge_plan, read_budget
 from symphony_fl.mesh.invitations import Manifest
 from symphony_fl.mesh.joining import Joiner
 from symphony_fl.reports.tables import summary_table
@@ -58,12 +59,15 @@ def found_run(request: TrainRequest, device: Device, folder: Path | None, *, dry
     recipe, bindings = shared_task.plan_shared_task(request, _say)
     folder = folder or new_run_folder(recipe)
     _check_name(folder.name)
+    if recipe.tasks.rows[0].uses_real_cells:  # by the founder's own choice
+        device = replace(device, sources=[*device.sources, REAL_CELLS])
     device = _allow_task(replace(device, bindings=bindings), recipe)
     check_tracking(recipe)
     shared_task.check_own_data(shared_task.bind_recipe(recipe, bindings), [], _say)
     if dry_run:
         return None
     download_models(recipe, _say)
+    _charge_plan(device, folder.name, recipe)
     rows, key = recipe.tasks.rows[0], generate_private_key()
     with borrow_endpoint(device, recipe.exchange.relay) as (endpoint, did):
         lobby = Lobby(
@@ -92,6 +96,7 @@ def found_run(request: TrainRequest, device: Device, folder: Path | None, *, dry
             _say(f"\nsymphony up --join {PEERS_PREFIX}{invitation}{inputs}")
         _say(f"\nwaiting for them on UDP {', '.join(endpoint.addresses())}; Ctrl-C cancels the invitations")
         if (labels := lobby.wait()) != rows.labels:
+            request = shared_task.reuse_counts(request, recipe)
             recipe, _ = shared_task.plan_shared_task(request, lambda line: None, labels)
             _say(f"agreed labels: {shared_task.describe_task(recipe)['labels']}")
     private_file(closed_run_folder(folder) / OPERATOR_KEY, key)
@@ -175,6 +180,18 @@ def _prepare_device(device: Device, needs: Needs) -> Device:
             update_budget(replace(device, folder=folder))
     # Resuming the run must not restore a budget that the owner has changed since.
     return replace(device, folder=folder, epsilon=None, privacy_unit=None)
+
+
+def _charge_plan(device: Device, run: str, recipe: Recipe) -> None:
+    """Charge a private plan to the founder's budget before any joiner sees it. Raises EdgeError beyond the limit."""
+    if not recipe.privacy.plan_epsilon:
+        return
+    with lock_device(device.folder):
+        if not charge_plan(device.folder, run, compute_plan_cost(recipe)):
+            spent = read_budget(device.folder).describe()
+            raise EdgeError(
+                f"this device's budget does not cover the plan's count ({spent}); set privacy.units"
+            )
 
 
 def _check_name(name: str) -> str:

@@ -90,7 +90,7 @@ def _find_errors(run: FinishedRun, agent: int) -> Errors | None:
     from symphony_fl.serving.scores import count_confusions
 
     skill = next((rows.name for rows in run.recipe.tasks.rows if rows.labels), None)
-    if skill is None:
+    if skill is None or not run.recipe.has_scores:
         return None
     rows = evaluate_adapter(
         run.policy(run.agents[agent]),

@@ -31,7 +31,7 @@ def train(
         ),
     ] = "",
     test: Annotated[
-        str, typer.Option(metavar="FILE", help="Test data. Default: hold out a tenth of DATA.")
+        str, typer.Option(metavar="FILE", help="Test data. Default: a tenth of DATA, or with --epsilon none.")
     ] = "",
     agents: Annotated[
         int | None, typer.Option(min=1, metavar="N", help="Number of agents. Default: 4, or one per file.")

@@ -21,6 +21,8 @@ from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.rows import RowsOptions
 
 SHIPPED_MODELS = (*registry.list_bundled("models"), "smollm2")
+REAL_CELLS = "cells=real"
+"""The entry of `Allowed.sources` by which an owner consents to training on a database's real cells."""
 _SUGGESTED_MODELS = [name for name in SHIPPED_MODELS if name != LEGACY_SMOLLM2]
 _PATH_SYNTAX = re.compile(r"[/\\*?]|\.\.")
 
@@ -87,6 +89,8 @@ class Allowed:
         if not used.isdisjoint(self.bindings.data):
             _check_rows_stay_local(recipe)
         self._check_privacy(recipe)
+        for rows in recipe.tasks.rows:
+            self._check_cells(rows)
         feedback = getattr(recipe.feedback, "source", None)
         files = [f"feedback={feedback.path}"] if isinstance(feedback, FileOptions | RunSourceOptions) else []
         files += (
@@ -120,6 +124,15 @@ class Allowed:
                     "privacy.epsilon: scores are sent without noise, so this device needs separate rows that may be "
                     f"public (--test {rows.name}=PATH)"
                 )
+
+    def _check_cells(self, rows: RowsOptions) -> None:
+        """Reject training on the real cells of the owner's private database, unless the owner has consented."""
+        is_private = rows.name in self.bindings.data and rows.name not in self.bindings.public
+        if rows.uses_real_cells and is_private and REAL_CELLS not in self.sources:
+            raise RecipeError(
+                "tasks.rows.cells = 'real': peers could learn the values in this device's database; its owner can "
+                "allow that (symphony up --real-cells), or the run can set tasks.rows.cells=invented"
+            )
 
     def _check_data(self, rows: RowsOptions) -> None:
         """Reject training and test data that the owner has neither bound nor listed."""

@@ -167,6 +167,12 @@ class Recipe(Options):
         return sum(rows.metric == "reward" for rows in self.tasks.rows) < len(self.tasks.skills)
 
     @property
+    def has_scores(self) -> bool:
+        """Whether agents are scored. A private simulation without test rows is not; devices always name some."""
+        lacks_test = any((rows.source or rows.files) and not rows.test for rows in self.tasks.rows)
+        return not (self.privacy.epsilon and lacks_test)
+
+    @property
     def has_targets(self) -> bool:
         """Whether every skill is in `tasks.rows` with answers that can serve as supervised targets.
 

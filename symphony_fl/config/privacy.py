@@ -32,6 +32,12 @@ class PrivacyOptions(Options):
     canaries: int = option(
         0, "made-up rows added to each training file for an audit; simulations only", low=0, high=1000
     )
+    plan_epsilon: float = option(
+        0.0,
+        "part of epsilon that `train` spends on noisy counts of the units and, without test rows, their labels",
+        low=0,
+        high=1000,
+    )
 
     @property
     def has_public_start(self) -> bool:

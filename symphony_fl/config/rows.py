@@ -36,7 +36,8 @@ class RowsOptions(Options):
     split: str = option("train", "split of a folder or hub dataset")
     config: str = option("", "configuration of a hub dataset, or sheet of a workbook")
     test: str = option(
-        "", "test data, evaluated whole and never trained on; empty: a tenth of the rows is held out"
+        "",
+        "test data, evaluated whole and never trained on; empty: a tenth of the rows, in a private run none",
     )
     test_split: str = option("test", "split of `test`, if it is a folder or hub dataset")
     metric: Literal[
@@ -178,6 +179,11 @@ class RowsOptions(Options):
     def is_database(self) -> bool:
         """Whether the training data is a database."""
         return self.metric == "sql"
+
+    @property
+    def uses_real_cells(self) -> bool:
+        """Whether training reads the values of a database."""
+        return self.is_database and self.cells == "real"
 
 
 def is_model_writer(writer: str) -> bool:

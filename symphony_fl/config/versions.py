@@ -83,6 +83,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "layers": 1.0,
         "whiten": 0,
         "warm_start": 0,
+        "plan_epsilon": 0.0,
     },
     CohortOptions: {"models": [], "share": 0},
     CohortModel: {

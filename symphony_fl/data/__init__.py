@@ -12,6 +12,7 @@ notes.py        report lines about skipped rows and unused columns
 conversations.py  conversations as text: JSON and Human/Assistant transcripts
 labels.py       spellings and sets of class labels; tool_calls.py: tools and their calls as text
 templates.py    prompt templates over columns
+independent_rows.py  protected rows, each read on its own; ambiguity.py: files that prevent it; units.py: their units
 partitions.py   division of rows among agents
 seed_questions.py  bundled questions for initial adapters
 errors.py       the errors of this package

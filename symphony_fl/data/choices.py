@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from string import ascii_uppercase
 from typing import Any
@@ -55,16 +55,19 @@ class Choices:
             raise RowError(f"the answer names no option; it must be {self.notation}, as in the other rows")
         return ascii_uppercase[index], self._format_options(row)[index]
 
-    def infer_notation(self, rows: Iterable[Mapping[str, Any]], answer_column: str) -> Choices:
+    def infer_notation(
+        self, rows: Iterable[Mapping[str, Any]], answer_column: str, notations: Sequence[str] = NOTATIONS
+    ) -> Choices:
         """Return these choices with the notation that fits the most rows, if it fits more than half."""
-        fits, count = Counter(dict.fromkeys(NOTATIONS, 0)), 0
+        fits = Counter(dict.fromkeys(notations, 0))
+        count = 0
         for row in rows:
             try:
                 answer, options = to_text(get_cell(row, answer_column)).strip(), self.read_options(row)
             except RowError:
                 continue
             count += bool(answer)
-            fits.update(name for name in NOTATIONS if _find_option(answer, options, name) is not None)
+            fits.update(name for name in notations if _find_option(answer, options, name) is not None)
         notation, best = fits.most_common(1)[0]
         return replace(self, notation=notation) if best > count / 2 else self
 

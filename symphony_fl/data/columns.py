@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
+from symphony_fl.data.choices import NOTATIONS
 from symphony_fl.data.errors import DataError, RowError
 from symphony_fl.data.layouts import CHOICE_NAMES, Layout, Row, detect_layout, find_flags
 from symphony_fl.data.names import (
@@ -76,6 +77,11 @@ class Columns:
     layout: Layout | None = None
     has_prefill: bool = False
     has_label_lists: bool = False
+
+    @property
+    def notation(self) -> str:
+        """The notation of multiple-choice answers; empty for other rows."""
+        return self.layout.choices.notation if self.layout and self.layout.choices else ""
 
     def list_used(self) -> dict[str, tuple[str, ...]]:
         """Return the names of the columns in use, keyed by purpose: "prompt", "answer", "system" and so on."""
@@ -152,14 +158,14 @@ def choose_columns(
     )
 
 
-def resolve_choices(columns: Columns, rows: Iterable[Row]) -> Columns:
+def resolve_choices(columns: Columns, rows: Iterable[Row], notations: Sequence[str] = NOTATIONS) -> Columns:
     """Return `columns` with the multiple-choice answer notation (letter, text or index) inferred from all rows.
 
     Columns with one-letter names, such as `a` and `b`, count as options only if the answers are letters.
     """
     if columns.layout is None or (choices := columns.layout.choices) is None:
         return columns
-    choices = choices.infer_notation(rows, columns.answer)
+    choices = choices.infer_notation(rows, columns.answer, notations)
     is_doubtful = all(len(name) == 1 for name in choices.columns) and choices.notation != "a letter"
     return replace(columns, layout=replace(columns.layout, choices=None if is_doubtful else choices))
 

@@ -14,8 +14,9 @@ from typing import Any, overload
 import numpy as np
 from numpy.typing import NDArray
 
-from symphony_fl.data.columns import choose_columns, resolve_choices
+from symphony_fl.data.columns import Columns, choose_columns, resolve_choices
 from symphony_fl.data.errors import DataError, RowError
+from symphony_fl.data.independent_rows import IndependentReaders, PublicForm
 from symphony_fl.data.labels import find_intended_label
 from symphony_fl.data.names import find_column, list_nested_names
 from symphony_fl.data.notes import (
@@ -26,6 +27,7 @@ from symphony_fl.data.notes import (
 )
 from symphony_fl.data.row_reader import WHOLE_ROW, RowReader
 from symphony_fl.data.tables import PROGRESS_ROWS, Progress, Table, read_table
+from symphony_fl.data.templates import parse_template
 from symphony_fl.data.values import Messages, get_cell
 from symphony_fl.errors import printable
 
@@ -65,7 +67,7 @@ class Examples(Sequence[Example]):
     Attributes
     ----------
     prompt_column, answer_column, template : the options in effect; empty if there is none
-    columns : the columns in use
+    columns : the columns in use; for protected rows, those of most rows
     multilabel : whether each answer is a set of labels
     hashes : first 8 bytes, big-endian, of each prompt's SHA-256
     lengths : characters of each prompt
@@ -82,7 +84,9 @@ class Examples(Sequence[Example]):
         lengths: NDArray[np.int64],
         skipped: list[tuple[int, str]],
         notes: list[str],
+        independent: IndependentReaders | None = None,
     ) -> None:
+        self._independent = independent
         self._notes = notes
         self._table, self._reader, self._indices, self._turns = table, reader, indices, turns
         self._conflicts: list[tuple[int, int]] = []  # rows with one prompt and different answers
@@ -106,12 +110,22 @@ class Examples(Sequence[Example]):
     def __getitem__(self, index: int | slice) -> Example | list[Example]:
         if isinstance(index, slice):
             return [self[position] for position in range(len(self))[index]]
-        position, turn = int(self._indices[index]), int(self._turns[index])
-        row = dict.fromkeys(self.column_names) | self._table[position]
-        prompt, answers = self._reader.read_prompt(row, turn), self._reader.read_answers(row, turn)
-        return Example(
-            self._table.numbers[position], prompt.text, prompt.messages, answers, row, prompt.prefill
-        )
+        turn = int(self._turns[index])
+        reader = self.select_reader(index)
+        names = self._independent.form.names if self._independent else self.column_names
+        row = dict.fromkeys(names) | self.get_row(index)
+        prompt = reader.read_prompt(row, turn)
+        answers = reader.read_answers(row, turn)
+        number = self._table.numbers[self._indices[index]]
+        return Example(number, prompt.text, prompt.messages, answers, row, prompt.prefill)
+
+    def get_row(self, index: int) -> dict[str, Any]:
+        """Return the row of the example at `index`, as it stands in the file."""
+        return self._table[self._indices[index]]
+
+    def select_reader(self, index: int) -> RowReader:
+        """Return the reader of the example at `index`."""
+        return self._independent.select(self.get_row(index)) if self._independent else self._reader
 
     def first_answers(self) -> list[str]:
         """Return each example's first answer, or an empty string where it has none."""
@@ -171,7 +185,7 @@ class Examples(Sequence[Example]):
 
     def _read_answers(self, index: int) -> tuple[str, ...]:
         """Return the accepted answers of the example at `index`, without building its prompt."""
-        return self._reader.read_answers(self._table[self._indices[index]], int(self._turns[index]))
+        return self.select_reader(index).read_answers(self.get_row(index), int(self._turns[index]))
 
 
 def load_examples(
@@ -192,6 +206,7 @@ def load_examples(
     check_answer: Callable[[str], str | None] | None = None,
     check_roles: RoleCheck | None = None,
     progress: Progress | None = None,
+    protected: PublicForm | None = None,
 ) -> Examples:
     """Load prompts and answers, skipping the rows that cannot be used.
 
@@ -209,6 +224,7 @@ def load_examples(
     labels : with `use_layout`, the spellings that answers take; with `deduplicate`, rows with a typo are skipped
     check_answer : returns an answer's problem, or None; a row is skipped if none of its answers passes
     check_roles : the same for the roles of a conversation
+    protected : read each row independently of the others, with these public facts
 
     Raises
     ------
@@ -223,30 +239,43 @@ def load_examples(
     skipped = list(table.skipped)
     if not len(table):
         raise _no_rows(table, skipped)
-    try:
-        columns = choose_columns(
-            table.column_names,
-            _sample_rows(table),
-            prompt=prompt,
-            answer=answer,
-            template=template,
-            require_answer=require_answer,
-            use_layout=use_layout,
-        )
-    except DataError as error:
-        raise DataError(f"{table.source}: {error}") from None
-    reader = RowReader(
-        resolve_choices(columns, table), labels, multilabel=multilabel or columns.has_label_lists
+    choose = partial(
+        choose_columns,
+        prompt=prompt,
+        answer=answer,
+        template=template,
+        require_answer=require_answer,
+        use_layout=use_layout,
     )
+
+    def build_reader(columns: Columns) -> RowReader:
+        return RowReader(columns, labels, multilabel=multilabel or columns.has_label_lists)
+
+    independent = None
+    usual = None
+    notes = list(table.notes)
+    if protected is not None:
+        named = [prompt, answer, *(parse_template(template).fields if template else ())]
+        named = list(dict.fromkeys(filter(None, named)))
+        _require_columns(table, named)
+        independent = IndependentReaders(choose, named, build_reader, protected)
+        usual, warnings = independent.summarize(table)
+        notes += warnings
+    if usual is None:
+        try:
+            columns = choose(table.column_names, _sample_rows(table))
+        except DataError as error:
+            raise DataError(f"{table.source}: {error}") from None
+        usual = build_reader(resolve_choices(columns, table))
     intended = lru_cache(_LABELS)(partial(find_intended_label, labels=labels))
     known_labels = set(labels) if use_layout and deduplicate else set()
 
-    def read(row: dict[str, Any], turn: int) -> tuple[str, tuple[str, ...]]:
+    def read(reader: RowReader, row: dict[str, Any], turn: int) -> tuple[str, tuple[str, ...]]:
         """Return the prompt text and accepted answers of a row's turn. Raises RowError if they are unusable."""
         text, messages, _ = reader.read_prompt(row, turn)
         answers = reader.read_answers(row, turn)
         if require_answer and not answers:
-            raise RowError(f"{NO_ANSWER} {columns.answer!r}")
+            raise RowError(f"{NO_ANSWER} {reader.columns.answer!r}")
         if check_answer and answers and all(map(check_answer, answers)):
             raise RowError(check_answer(answers[0]))
         if known_labels and answers and answers[0] not in known_labels and (label := intended(answers[0])):
@@ -261,13 +290,14 @@ def load_examples(
     first_rows: dict[str, int] = {}
     for index, row in enumerate(table):
         try:
+            reader = independent.select(row) if independent else usual
             row_turns = reader.list_turns(row, every_reply=every_reply)
         except RowError as error:
             row_turns = []
             skipped.append(_name_skip(table, index, WHOLE_ROW, str(error)))
         for turn in row_turns:
             try:
-                text, answers = read(row, turn)
+                text, answers = read(reader, row, turn)
             except RowError as error:
                 skipped.append(_name_skip(table, index, turn, str(error)))
                 continue
@@ -282,22 +312,33 @@ def load_examples(
     if not usable:
         raise _no_rows(table, sorted(skipped))
 
-    are_labels = compare_labels and len(first_rows) <= _LABELS
-    notes = table.notes + (describe_spellings(table, first_rows) if are_labels else [])
+    if compare_labels and len(first_rows) <= _LABELS:
+        notes += describe_spellings(table, first_rows)
     hashes = np.frombuffer(digests, ">u8").astype(np.uint64)
     examples = Examples(
         table,
-        reader,
+        usual,
         np.asarray(usable),
         np.asarray(turns),
         hashes,
         np.asarray(lengths),
         sorted(skipped),
         notes,
+        independent,
     )
     if deduplicate:
         examples.drop_duplicates()
     return examples
+
+
+def _require_columns(table: Table, wanted: Sequence[str]) -> None:
+    """Raise DataError for a column that no row has."""
+    names = [*table.column_names, *list_nested_names(_sample_rows(table))]
+    try:
+        for name in wanted:
+            find_column(names, name)
+    except DataError as error:
+        raise DataError(f"{table.source}: {error}") from None
 
 
 def _sample_rows(table: Table) -> list[dict[str, Any]]:

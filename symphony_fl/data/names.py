@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from typing import Any
 
 from symphony_fl.data.errors import DataError
@@ -13,6 +14,7 @@ _IDENTIFIER = re.compile(r"(.*_)?(id|idx|index|uuid)|(column|unnamed:)_\d+|_inde
 _MAX_NESTING = 4
 
 
+@lru_cache(maxsize=256)
 def normalize_name(name: str) -> str:
     """Return a column name in lower case, with one underscore for each run of spaces, hyphens and underscores."""
     return re.sub(r"[\s_-]+", "_", unicodedata.normalize("NFKC", name).strip().casefold())

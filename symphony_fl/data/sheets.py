@@ -34,16 +34,21 @@ def read_delimited(file: Path, delimiter: str, notes: list[str], keep_empty: boo
     """
     encoding = detect_encoding(file, notes)
     delimiter = detect_delimiter(file, encoding, delimiter)
-    quoted = True
-    if delimiter == "\t":  # spreadsheets quote TSV cells; most published corpora do not
-        try:
-            deque(csv.reader(read_lines(file, encoding), delimiter="\t", strict=True), maxlen=0)
-        except csv.Error:
-            quoted = False
-            notes.append(f"{file.name}: quotation marks do not enclose whole cells and were read as text")
+    quoted = delimiter != "\t" or not has_stray_quotes(file, encoding)
+    if not quoted:
+        notes.append(f"{file.name}: quotation marks do not enclose whole cells and were read as text")
     yield from _name_cells(
         _split_lines(file, encoding, delimiter, quoted), file, notes, keep_empty, delimiter
     )
+
+
+def has_stray_quotes(file: Path, encoding: str) -> bool:
+    """Return whether a TSV file's quotation marks are text. Spreadsheets quote cells; most corpora do not."""
+    try:
+        deque(csv.reader(read_lines(file, encoding), delimiter="\t", strict=True), maxlen=0)
+    except csv.Error:
+        return True
+    return False
 
 
 def detect_delimiter(file: Path, encoding: str, delimiter: str) -> str:

@@ -122,13 +122,13 @@ def update_budget(device: Device) -> Budget:
     unit = stored.unit if device.privacy_unit is None else device.privacy_unit
     if not 0 <= limit <= 1000 or (device.privacy_unit and not limit):
         raise EdgeError("--epsilon: must be from 0 (no budget) to 1000, and above 0 with --privacy-unit")
-    if stored.runs and unit != stored.unit:
+    if stored.is_used and unit != stored.unit:
         raise EdgeError(
             f"--privacy-unit: the spending so far was counted per {stored.unit or 'row'}; use another --device folder"
         )
-    if limit or stored.runs:
+    if limit or stored.is_used:
         require_extra("privacy", ["dp_accounting"], "a privacy budget")
-    if (budget := Budget(limit=limit, unit=unit, runs=stored.runs)) != stored:
+    if (budget := Budget(limit=limit, unit=unit, runs=stored.runs, plans=stored.plans)) != stored:
         write_budget(device.folder, budget)
     return budget
 

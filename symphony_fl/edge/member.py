@@ -10,13 +10,15 @@ import os
 import signal
 import subprocess
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 from pydantic import TypeAdapter
 
+from symphony_fl.config.allowed import REAL_CELLS
 from symphony_fl.config.options import Recipe
+from symphony_fl.config.recipe import recipe_from_json
 from symphony_fl.edge.device import Device, Needs, environment, health, up
 from symphony_fl.edge.supervisor import stop
 from symphony_fl.environment import PYTHON
@@ -70,7 +72,13 @@ def run_member(folder: Path, say: Callable[[str], None]) -> dict[str, Any]:
 
     Raises LaunchError if the run fails, and KeyboardInterrupt after a signal.
     """
-    member, followers = read_member(folder), list[subprocess.Popen[bytes]]()
+    member = read_member(folder)
+    followers: list[subprocess.Popen[bytes]] = []
+    device = member.device
+    if any(rows.uses_real_cells for rows in recipe_from_json(member.recipe).tasks.rows):
+        # Consent is asked once, when joining, so a member's stored run always resumes.
+        say("this run trains on the real cells of your database, which its members can learn")
+        device = replace(device, sources=[*device.sources, REAL_CELLS])
     with (folder / LOG).open("ab") as log:
         before = log.tell()
 
@@ -89,7 +97,7 @@ def run_member(folder: Path, say: Callable[[str], None]) -> dict[str, Any]:
             return bool(followers) and followers[0].poll() is not None
 
         try:
-            if up(member.device, member.needs, say, run=member.name, until=has_ended):
+            if up(device, member.needs, say, run=member.name, until=has_ended):
                 say(f"continue this run with: symphony resume {quote_path(folder)}")
                 raise KeyboardInterrupt
         finally:

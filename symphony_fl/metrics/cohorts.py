@@ -22,7 +22,7 @@ def summarize_cohorts(history: History, agents: Mapping[str, Sequence[int]]) -> 
     for model, members in agents.items():
         cohorts[model] = {"agents": members, "bytes_sent": fmean(sent.get(one, 0.0) for one in members)}
         for moment, round in (("before", 0), ("after", last)):
-            events = [event for event in history.events("evaluate", round) if event.agent in members]
+            events = [event for event in history.list_scored(round) if event.agent in members]
             cohorts[model][moment] = fmean(one.metrics["accuracy/mean"] for one in events) if events else None
     counts = history.sum_by_prefix(SOLUTIONS)
     return {key: dict(value) for key, value in (("cohorts", cohorts), ("solutions", counts)) if value}

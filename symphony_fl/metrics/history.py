@@ -175,14 +175,19 @@ class History:
                 end_times[event.agent].setdefault(event.own, event.metrics["clock"])
         return dict(end_times)
 
+    def list_scored(self, round: int) -> list[Event]:
+        """Return a round's evaluations that have a score. Those of a private run without test rows have none."""
+        return [event for event in self.events("evaluate", round) if "accuracy/mean" in event.metrics]
+
     def summary(self, agents: int) -> dict[str, Any]:
         """Return the run's summary. Accuracies are means over all agents of the mean over all skills.
 
         `bytes_*_per_agent` are means over the run's agents, counted on the envelopes (FedAvg: on the arrays).
         """
         accuracy = self.mean("evaluate", "accuracy/mean")
-        last = max(accuracy, default=None)
-        final = [event for event in self.events("evaluate") if event.round == last]
+        last = max(self.rounds("evaluate"), default=0)
+        final = list(self.events("evaluate", last))
+        scored = self.list_scored(last)
         trained = self.rounds("train")
         sent, received = self.total("bytes/sent"), self.total("bytes/received")
         local_rounds = self.own_rounds()
@@ -197,8 +202,8 @@ class History:
         return (
             {
                 "accuracy_before": accuracy.get(0),
-                "accuracy_after": None if last is None else accuracy[last],
-                "accuracy_min_agent": min((event.metrics["accuracy/mean"] for event in final), default=None),
+                "accuracy_after": accuracy.get(last),
+                "accuracy_min_agent": min((event.metrics["accuracy/mean"] for event in scored), default=None),
                 "bytes_sent_per_agent": sum(sent.values()) / agents,
                 "bytes_received_per_agent": sum(received.values()) / agents,
                 "bytes_busiest_agent": max((Counter(sent) + Counter(received)).values(), default=0.0),

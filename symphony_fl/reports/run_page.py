@@ -67,18 +67,20 @@ def write_run_page(
     result = read_result(folder)
     origin = folder / ORIGIN
     history = History(folder / "history.jsonl")
-    plotters: dict[str, Callable[[], Figure]] = {
-        **run_figures(history, recipe),
-        "skills_by_round": partial(skills_by_round, history, recipe.tasks.skills),
-    }
+    plotters: dict[str, Callable[[], Figure]] = {}
+    is_scored = result["accuracy_after"] is not None
+    if is_scored:
+        plotters |= run_figures(history, recipe)
+        plotters["skills_by_round"] = partial(skills_by_round, history, recipe.tasks.skills)
     plots = {name: to_svg(styled(draw), name, name.replace("_", " ")) for name, draw in plotters.items()}
     values = {
         "recipe": recipe,
         "name": folder.name,
         "summary": summary(result),
         "warnings": describe_regressions(result),
-        "headline": _describe_change(result) if recipe.tasks.rows else None,
-        "curves": recipe.tasks.rows
+        "headline": _describe_change(result) if recipe.tasks.rows and is_scored else None,
+        "curves": is_scored
+        and recipe.tasks.rows
         and to_svg(
             styled(partial(plot_learning_curves, history, recipe)), "learning_curves", "learning curves"
         ),

@@ -179,7 +179,10 @@ def _draw_held_out(recipe: Recipe, skill_name: str, changes: Mapping[str, Any]) 
                 f"skill {skill.name!r} scores its own tasks; name DATA to change {', '.join(changes)}"
             )
         install_prompts([_apply_changes(skill, changes)])
-    return held_out(names, recipe.tasks.held_out, recipe.tasks.held_out_seed)
+    tasks = held_out(names, recipe.tasks.held_out, recipe.tasks.held_out_seed)
+    if not tasks:
+        raise SkillError("this private run has no test rows; name DATA to evaluate")
+    return tasks
 
 
 def _prepare_dataset(

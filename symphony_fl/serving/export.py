@@ -208,11 +208,14 @@ def _describe_guarantee(recipe: Recipe) -> str:
     """Return a model card's section on differential privacy; empty without it."""
     if not (options := recipe.privacy).epsilon:
         return ""
-    start = ", nor the data behind the initial adapter" * bool(recipe.adapter.start)
+    uncovered = (
+        "the evaluated rows" if options.plan_epsilon else "the evaluated rows, the labels and the prompt"
+    )
+    if recipe.adapter.start:
+        uncovered += ", or the data behind the initial adapter"
     return (
         f"\n## Privacy\n\nEach agent trained with DP-SGD, spending at most ε = {options.epsilon:g} at δ = "
-        f"{options.delta:g} per `{options.unit or 'row'}`. This covers neither the evaluated rows nor the labels and "
-        f"the prompt{start}.\n"
+        f"{options.delta:g} per `{options.unit or 'row'}`. This does not cover {uncovered}.\n"
     )
 
 
@@ -246,6 +249,7 @@ def _describe_results(run: FinishedRun, agent: RunAgent) -> str:
     result = read_result(run.folder)
     rounds = result.get("rounds", recipe.rounds)  # fewer after an early stop
     rows = "\n".join(f"| {skill} | {100 * score:.0f} % |" for skill, score in agent.skills.items())
+    rows = rows or f"| {recipe.tasks.skills[0]} | not measured |"
     return f"""| agents | rounds | bytes sent per agent | seed | recipe's digest |
 |---|---|---|---|---|
 | {recipe.agents} | {rounds} | {result["bytes_sent_per_agent"]:,.0f} | {recipe.seed} | `{recipe.digest}` |

@@ -29,7 +29,7 @@ VERSIONS = {
     "peers.json": 1,
     "identity.json": 1,
     "founding.json": 1,
-    "privacy.json": 1,
+    "privacy.json": 2,
     "cohort.json": 1,
 }
 STATE_VERSION = 8

@@ -30,13 +30,13 @@ def list_datasets(recipe: Recipe) -> list[Dataset]:
     datasets = []
     for rows in recipe.tasks.rows:
         training = [*(rows.files or [rows.source]), rows.unlabelled, rows.questions]
-        if recipe.privacy.epsilon:  # a digest would confirm a guess of the rows
+        if recipe.privacy.epsilon:
             training = []
         for source, split, context in (
             *((source, rows.split, "training") for source in training),
             (rows.test, rows.test_split, "testing"),
         ):
-            if source and (digest := hash_source(source, split, rows.config)):
+            if source and (digest := _hash_data(recipe, rows, source, split)):
                 name = Path(source).name if Path(source).is_absolute() else source
                 datasets.append(Dataset(name, digest, source, context))
     return datasets
@@ -49,7 +49,7 @@ def hash_task(recipe: Recipe) -> str:
     parts = [
         sorted(set(tasks.skills) - row_skills),
         sorted(tasks.tests),
-        sorted(map(_describe_rows, tasks.rows)),
+        sorted(_describe_rows(recipe, rows) for rows in tasks.rows),
     ]
     return hashlib.sha256(json.dumps(parts).encode()).hexdigest()[:DIGEST_CHARACTERS]
 
@@ -76,7 +76,21 @@ def hash_source(source: str, split: str, config: str) -> str:
     return hashlib.sha256(json.dumps(files).encode()).hexdigest()[:DIGEST_CHARACTERS] if files else ""
 
 
-def _describe_rows(rows: RowsOptions) -> str:
+def _hash_data(recipe: Recipe, rows: RowsOptions, source: str, split: str) -> str:
+    """Return `hash_source`, unless that would cover protected rows: a digest would confirm a guess of them."""
+    if not recipe.privacy.epsilon:
+        return hash_source(source, split, rows.config)
+    if source != rows.test:
+        return ""
+    if not any(Path(training).is_relative_to(source) for training in (rows.source, *rows.files)):
+        return hash_source(source, split, rows.config)
+    try:  # one folder or workbook holds both splits
+        return _hash_rows(source, split, rows.config)
+    except DataError:
+        return ""
+
+
+def _describe_rows(recipe: Recipe, rows: RowsOptions) -> str:
     """Return a JSON text that identifies a dataset's evaluated content, split, answer column and scoring.
 
     The skill's name stands in for data that this machine cannot read.
@@ -84,7 +98,7 @@ def _describe_rows(rows: RowsOptions) -> str:
     sources, split = (
         ([rows.test], rows.test_split) if rows.test else (rows.files or [rows.source], rows.split)
     )
-    digests = sorted(source and hash_source(source, split, rows.config) for source in sources)
+    digests = sorted(source and _hash_data(recipe, rows, source, split) for source in sources)
     rewards = [Path(entry).name for entry in rows.rewards] if rows.metric == "reward" else []
     return json.dumps(
         [digests if all(digests) else rows.name, split, rows.config, rows.answer, rows.metric, rewards]
@@ -100,6 +114,11 @@ def _hash_file(file: Path) -> str:
 @lru_cache(maxsize=16)
 def _hash_hub_rows(name: str, split: str, config: str) -> str:
     """Read a split of the Hugging Face dataset `name`, and return a shortened SHA-256 of its rows. Cached."""
+    return _hash_rows(name, split, config)
+
+
+def _hash_rows(name: str, split: str, config: str) -> str:
+    """Return a shortened SHA-256 of the rows of a source's split."""
     digest = hashlib.sha256()
     for part in stream_table(name, [], split=split, config=config):
         for _, row in part.records:

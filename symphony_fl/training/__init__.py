@@ -1,10 +1,12 @@
 """`symphony train` and `symphony_fl.train`: from a dataset and a model name to a recipe.
 
 api.py          the Python entry point
+arguments.py    the request, checked and parsed
 plan.py         the recipe for a dataset; defaults.py: its defaults; description.py: its report
 continuation.py the settings that `--from` takes from an earlier run
 shared_task.py  the recipe and the labels of `--peers`
 privacy.py      the settings of `--epsilon`, and the plan's lines on privacy
+public_inputs.py    the inputs of a private plan; survey.py: its noisy counts; made_up_rows.py: rows of their form
 cohorts.py      the settings of `--models`
 scaling.py      the defaults that depend on the model's size
 precision.py    the dtype and quantization that fit; doctor.py: `symphony doctor`

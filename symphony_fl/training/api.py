@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import io
 import os
+import secrets
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -15,6 +16,7 @@ from symphony_fl.launch.flower import new_run_folder
 from symphony_fl.learning.skills.reward_functions import save_definition, save_reward
 from symphony_fl.learning.skills.reward_source import SourceError
 from symphony_fl.storage.folders import closed_folder, symphony_folder, write_atomically
+from symphony_fl.training.arguments import asks_for_privacy
 from symphony_fl.training.cohorts import split_models
 from symphony_fl.training.plan import TrainRequest, check_new_folder, plan_training, save_recipe
 from symphony_fl.training.privacy import add_privacy_overrides
@@ -71,7 +73,8 @@ def train(
     overrides : recipe changes, as for `load_recipe`. `tasks.rows.OPTION` sets an option of the data.
     models : several base models instead of `model`, which the agents take in turn.
     public : declare the rows public, so that agents with different models exchange solutions of them.
-    test : data that is evaluated whole and never trained on. By default a tenth of `data` is held out.
+    test : data that is evaluated whole and never trained on. By default a tenth of `data` is held out, except
+        with `epsilon`.
     agents : number of agents; by default 4, or one per item of `data`.
     partition : "iid" (default), "dirichlet[:ALPHA[:COLUMN]]", "column:NAME" or "none".
     prompt, answer, template, metric : options of `tasks.rows`; inferred by default.
@@ -123,11 +126,12 @@ def train(
         ],
         "reward_weights": list(map(float, reward_weights)),
     }
-    sources = list(map(_save_data, data if isinstance(data, list | tuple) else [data]))
     shorthands = {key: value for key, value in (("rounds", rounds), ("seed", seed)) if value is not None}
     changes = add_privacy_overrides(
         [*_texts(overrides), *_texts(shorthands)], epsilon, privacy_unit, audit=audit
     )
+    parts = data if isinstance(data, list | tuple) else [data]
+    sources = [_save_data(part, is_protected=asks_for_privacy(changes)) for part in parts]
     first, others = split_models(str(model), models)
     request = TrainRequest(
         sources,
@@ -165,10 +169,11 @@ def _save_code(code: Any) -> str:
         ) from None
 
 
-def _save_data(data: Any) -> str:
+def _save_data(data: Any, *, is_protected: bool = False) -> str:
     """Return a path or hub name as text. Save an in-memory table as Parquet under `inputs`, and return its path.
 
-    The folder is named by the content's hash. Raises `RecipeError` for any other type.
+    The folder is named by the content's hash, or at random if it `is_protected`, since recipes record the path.
+    Raises `RecipeError` for any other type.
     """
     if isinstance(data, str | os.PathLike):
         return str(data)
@@ -181,6 +186,7 @@ def _save_data(data: Any) -> str:
         raise RecipeError(f"data of type {type(data).__name__} cannot be read; {fix}")
     buffer = io.BytesIO()
     data.to_parquet(buffer)
-    folder = closed_folder(_make_inputs_folder() / hashlib.sha256(buffer.getbuffer()).hexdigest()[:16])
+    name = secrets.token_hex(8) if is_protected else hashlib.sha256(buffer.getbuffer()).hexdigest()[:16]
+    folder = closed_folder(_make_inputs_folder() / name)
     write_atomically(folder / "dataset.parquet", buffer.getvalue())
     return str(folder / "dataset.parquet")

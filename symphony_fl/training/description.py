@@ -26,7 +26,6 @@ def describe_plan(recipe: Recipe, model: TextModel, length: str, remarks: Sequen
 
     rows, learner = recipe.tasks.rows[0], recipe.learner
     skill = build_row_skill(recipe, rows)
-    example = skill.get_task(0)
     settings = {
         "metric": rows.metric + (f", {len(rows.labels)} labels" if rows.labels else ""),
         "reward": ", ".join(rows.rewards) or ("get_reward()" if skill.has_rewards else "the metric"),
@@ -63,6 +62,14 @@ def describe_plan(recipe: Recipe, model: TextModel, length: str, remarks: Sequen
             "warning: a classifier reads only the completion, so it also pays for replies that ignore the prompt; "
             "add a --reward that checks their relevance"
         )
+    if not skill.is_protected:
+        example = skill.get_task(0)
+    elif skill.test:
+        example = skill.test_tasks()[0]
+    elif skill.runs_tools:  # an episode needs a real row
+        return lines
+    else:
+        example = skill.request("YOUR INPUT")
     prompt = task_form(recipe).prompt(model, example)
     try:
         lines += [

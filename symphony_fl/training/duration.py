@@ -6,7 +6,8 @@ of SmolLM2-135M on an AMD EPYC; the accelerators' values are not measured.
 
 from __future__ import annotations
 
-from dataclasses import astuple, dataclass
+import math
+from dataclasses import astuple, dataclass, replace
 from os.path import commonprefix
 from statistics import fmean
 from typing import TYPE_CHECKING, NamedTuple
@@ -15,6 +16,8 @@ import numpy as np
 
 from symphony_fl.build.components import build_row_skill, held_out_tasks
 from symphony_fl.build.learners import task_form
+from symphony_fl.build.model_size import read_model_shape
+from symphony_fl.build.placement import place_workers
 from symphony_fl.build.privacy import WARM_BATCH, WHITENING_ROWS
 from symphony_fl.build.resources import choose_threads, count_concurrent_agents
 from symphony_fl.build.sources import (
@@ -24,8 +27,11 @@ from symphony_fl.build.sources import (
 from symphony_fl.config.learning import SelfPlayOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.free_memory import count_cores
-from symphony_fl.learning.model.hardware import probe_hardware
+from symphony_fl.learning.model.hardware import is_cpu, probe_hardware
+from symphony_fl.learning.model.memory_budget import CPU_PASS_BYTES, EFFICIENT_CHUNK, MemoryPlan
 from symphony_fl.learning.model.model_check import chosen_device
+from symphony_fl.learning.model.model_metadata import read_model_metadata
+from symphony_fl.learning.privacy.pass_size import SAMPLED_UNITS, fit_records
 from symphony_fl.training.scaling import count_parameters
 
 if TYPE_CHECKING:
@@ -131,10 +137,8 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
     reference = train(*group) / TRAINING_COST if learner.kl else 0.0
     update = train(*group) + reference + train(supervised)
     agent = learner.steps * (sample(*group) + learner.inner_epochs * update)
-    if recipe.privacy.epsilon:  # either targets, or one group at a time
-        share = (1 + (TRAINING_COST - 1) * recipe.privacy.layers + bool(learner.kl)) / TRAINING_COST
-        single = sample(1, learner.samples) + share * train(1, learner.samples)
-        agent = learner.steps * (share * train(supervised) or learner.prompts * single)
+    if recipe.privacy.epsilon:
+        agent = learner.steps * _estimate_private_step(recipe, costs)
     if getattr(learner, "supervise", "") == "unsolved":
         agent += learner.steps * sample(supervised)
     held_out = len(held_out_tasks(recipe))
@@ -161,6 +165,37 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
     )
 
 
+def _estimate_private_step(recipe: Recipe, costs: Costs) -> float:
+    """Return the seconds of a step on targets or on GRPO's groups. A pass takes at least a decoding step."""
+    learner = recipe.learner
+    forward_passes = 1 + (TRAINING_COST - 1) * recipe.privacy.layers + bool(learner.kl)
+    share = forward_passes / TRAINING_COST
+    shortest_pass = forward_passes * costs.step
+    if supervised := getattr(learner, "supervised", 0):
+        passes = math.ceil(supervised / _count_pass_rows(recipe, costs))
+        return max(share * costs.train(supervised), passes * shortest_pass)
+    batches = math.ceil(learner.prompts / SAMPLED_UNITS)
+    sampling = batches * costs.sample(learner.prompts / batches, learner.samples)
+    return sampling + learner.prompts * max(share * costs.train(1, learner.samples), shortest_pass)
+
+
+def _count_pass_rows(recipe: Recipe, costs: Costs) -> int:
+    """Estimate the rows that share a pass of a private step."""
+    shape = read_model_shape(recipe)
+    metadata = read_model_metadata(recipe.model.name, recipe.model.revision)
+    if shape is None or metadata is None or "lm_head" in recipe.adapter.targets:
+        return 1
+    widths = (math.ceil(costs.prefix + costs.prompt), math.ceil(costs.longest))
+    available = CPU_PASS_BYTES
+    if not is_cpu(recipe.model.device) and (accelerators := probe_hardware().select(recipe.model.device)):
+        shape = replace(shape, device=accelerators[0].device)
+        available = place_workers(recipe, sum(widths), accelerators).memory - shape.resident_bytes
+    plan = MemoryPlan(shape, shape.resident_bytes + available, available, available, EFFICIENT_CHUNK, False)
+    adapter = metadata.estimate_adapter_parameters(recipe.adapter.rank, recipe.adapter.targets)
+    trained = math.ceil(adapter * recipe.privacy.layers / 2)  # only B
+    return fit_records(plan, max(1, trained), widths)
+
+
 def _measure_lengths(recipe: Recipe, model: TextModel) -> tuple[float, float, float, float]:
     """Return token counts: the prompts' common prefix, their mean remainder, a mean completion and a long one.
 
@@ -168,7 +203,9 @@ def _measure_lengths(recipe: Recipe, model: TextModel) -> tuple[float, float, fl
     """
     options = recipe.tasks.rows[0].model_copy(update={"questions": ""})  # they may have no target to measure
     skill, form, limit = build_row_skill(recipe, options), task_form(recipe), recipe.learner.max_new_tokens
-    rows = skill.own_rows[:: -(-len(skill.own_rows) // SAMPLED_ROWS)]
+    # The rows of a private plan are public stand-ins, and belong to no agent.
+    indices = np.arange(len(skill.load_rows().examples)) if skill.is_protected else skill.own_rows
+    rows = indices[:: math.ceil(len(indices) / SAMPLED_ROWS)]
     tasks = [skill.get_task(int(row)) for row in rows]
     prompts = model.tokenizer([form.prompt(model, task).text for task in tasks], split_special_tokens=False)
     prefix = len(commonprefix(prompts["input_ids"]))

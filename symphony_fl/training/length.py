@@ -41,6 +41,10 @@ class RunLength:
     note: str
     warning: str = ""
 
+    def list_remarks(self) -> list[str]:
+        """Return the note and the warning as lines of the plan."""
+        return [f"{kind}: {text}" for kind, text in (("note", self.note), ("warning", self.warning)) if text]
+
 
 def choose_length(
     recipe: Recipe, durations: Durations, *, rounds: int | None, epochs: float | None, minutes: float | None
@@ -143,7 +147,7 @@ def count_needed_rounds(recipe: Recipe) -> int:
 
 def count_rows(recipe: Recipe) -> list[int]:
     """Return the number of training rows of each agent, including unlabelled ones under `votes` self-play."""
-    if recipe.privacy.unit:  # a step draws whole units
+    if recipe.privacy.epsilon:  # a step draws whole units, whose real number is private
         return [recipe.privacy.units] * recipe.agents
     skills = [build_row_skill(recipe, recipe.tasks.rows[0], agent) for agent in range(recipe.agents)]
     votes = recipe.selfplay.name == "votes"

@@ -5,18 +5,16 @@ from __future__ import annotations
 import math
 from bisect import bisect_right
 from collections.abc import Callable
+from pathlib import Path
 from statistics import fmean
 
 from symphony_fl.build.checks import check_recipe
-from symphony_fl.build.components import build_row_skill
-from symphony_fl.build.privacy import can_prepare_start, compute_rate, get_batch
+from symphony_fl.build.privacy import can_prepare_start, compute_plan_cost, compute_rate, get_batch
 from symphony_fl.build.sources import PlanContext, Values, get_source
 from symphony_fl.config.layers import merged
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError
 from symphony_fl.learning.privacy.accounting import calibrate_noise
-from symphony_fl.learning.privacy.units import list_units
-from symphony_fl.learning.skills import SkillError
 from symphony_fl.training.duration import estimate_durations
 from symphony_fl.training.length import DEFAULT_MINUTES, PLANNED_SHARE, count_draws, count_rows
 from symphony_fl.training.scaling import choose_scale
@@ -34,6 +32,7 @@ DENSITY = (
 WHITENED_DIRECTIONS, WARM_STEPS = 64, 20
 CANARIES = 64
 FEW_UNITS = 300
+UNEVEN_RATIO = 1.2  # between the row counts of two agents
 _GRPO_KEYS = (
     "prompts samples temperature clip_low clip_high normalization scale_rewards ratio ratio_cap kl_correction "
     "kl_reference truncation_penalty objective explore"
@@ -56,7 +55,7 @@ def add_privacy_overrides(
 
 def choose_private_defaults(plan: PlanContext, defaults: Values, plain: Recipe) -> Values:
     """Return `defaults` without the parts that read rows outside the noisy sum. `plain` is their recipe."""
-    get_source(rows := plain.tasks.rows[0]).check_privacy(plain)
+    rows = plain.tasks.rows[0]
     if plain.open_ended:
         raise LocalRecipeError("--epsilon: a budget needs a number of rounds, not strategy.open_ended")
     is_supervised = bool(getattr(plain.learner, "supervised", 0))
@@ -64,11 +63,6 @@ def choose_private_defaults(plan: PlanContext, defaults: Values, plain: Recipe) 
         raise LocalRecipeError(
             f"{min(idle)}: a private run on answers uses no GRPO, unless learner.supervised=0"
         )
-    try:
-        parts = build_row_skill(plain, rows).list_parts()
-        units = fmean(len(list_units(part, plain.privacy.unit)) for part in parts)
-    except SkillError as error:
-        raise LocalRecipeError(str(error)) from None
     learner: Values = {"steps": 1, "beta2": 0.99, "learning_rate": RATE * choose_scale(plain).rate_factor}
     if plain.learner.name == "grpo":
         learner |= {"adjust_logits": False, "schedule": "linear"}
@@ -77,7 +71,7 @@ def choose_private_defaults(plan: PlanContext, defaults: Values, plain: Recipe) 
         "rounds": ROUNDS,
         "learner": learner | ({} if is_supervised else {"normalization": "token", "scale_rewards": "group"}),
         "tasks": {"validation": 0, "patience": 0, "order": "random"},
-        "privacy": {"units": math.ceil(float(f"{units:.2g}")), "layers": layers},
+        "privacy": {"layers": layers},
     }
     if is_supervised:
         values["privacy"]["clip"] = TARGET_CLIP
@@ -118,8 +112,11 @@ def choose_batch(
 def choose_noise(recipe: Recipe) -> Values:
     """Return the least noise at which all steps fit the budget, and a learning rate that this noise allows."""
     options, steps = recipe.privacy, recipe.rounds * recipe.learner.steps
+    spent = compute_plan_cost(recipe)
     try:
-        noise = calibrate_noise(options.epsilon, compute_rate(recipe), steps, options.delta)
+        noise = calibrate_noise(
+            options.epsilon - spent.epsilon, compute_rate(recipe), steps, options.delta - spent.delta
+        )
     except ValueError as error:
         raise LocalRecipeError(f"--epsilon: {error}") from None
     # Adam's steps keep their length when they hold only noise, which would ruin the model.
@@ -135,23 +132,51 @@ def describe_privacy(recipe: Recipe, *, on_devices: bool) -> list[str]:
             f"{'privacy':<10} training uses made-up cells, so peers can learn only the schema and any --questions"
         ]
     if not options.epsilon:
-        exposure = "the data"
-        if not (get_source(rows).is_generated or rows.generated_tasks or recipe.open_ended):
-            times = recipe.rounds * count_draws(recipe) / fmean(count_rows(recipe))
-            exposure = f"the rows, each seen about {times:.1f} times" + " in a file of this size" * on_devices
-        readers = "users of the adapter" if recipe.strategy.name == "isolated" else "peers"
-        return [f"{'privacy':<10} none: {readers} can learn {exposure}; see docs/privacy.md"]
-    evaluated = "the --test rows" if rows.test or on_devices else "the held-out tenth of the rows"
-    uncovered = [f"the scores and completions of {evaluated}", "the recipe with its labels and token limit"]
-    uncovered += ["the data behind the initial adapter"] * bool(recipe.adapter.start)
-    uncovered += ["other data that your code reads"] * bool(rows.has_tools or rows.rewards)
+        return _describe_exposure(recipe, on_devices=on_devices)
+    uncovered = ["the names of the files and columns"]
+    if rows.test or on_devices:
+        uncovered.append("the --test rows, with their labels, scores and completions")
+    if recipe.adapter.start:
+        uncovered.append("the data behind the initial adapter")
+    if rows.has_tools or rows.rewards:
+        uncovered.append("other data that your code reads")
     lines = [
         f"{'privacy':<10} epsilon {options.epsilon:g}, delta {options.delta:g} per {options.unit or 'row'}: "
-        f"noise {options.noise:g} on {compute_rate(recipe):.1%} of about {options.units:,} units per agent and step",
+        f"{options.plan_epsilon:g} for the plan, then noise {options.noise:g} on {compute_rate(recipe):.1%} of about "
+        f"{options.units:,} units per agent and step",
         f"{'public':<10} {'; '.join(uncovered)}",
     ]
     if on_devices:
         lines.append("note: each device needs --test; if it has more rows than this file, set privacy.units")
+    elif not rows.test:
+        lines.append("note: without --test, the run reports no score, and its plan takes more of the budget")
+    if rows.metric in ("exact", "match") and not (rows.labels or rows.has_tools):
+        origin = "the --test rows" if rows.test else "the noisy counts"
+        lines.append(f"note: {origin} show no labels; for a classifier, set tasks.rows.labels=[A,B,...]")
     if options.units < FEW_UNITS:
         lines.append(f"warning: with under {FEW_UNITS} units per agent, the noise may hide much of the task")
     return lines
+
+
+def _describe_exposure(recipe: Recipe, *, on_devices: bool) -> list[str]:
+    """Return the lines of a run without noise, with the number of times that it trains on a row."""
+    rows = recipe.tasks.rows[0]
+    exposure = "the data"
+    notes = []
+    if not (get_source(rows).is_generated or rows.generated_tasks or recipe.open_ended):
+        sizes = count_rows(recipe)
+        draws = recipe.rounds * count_draws(recipe)
+        most = draws / min(sizes)
+        least = draws / max(sizes)
+        exposure = f"the rows, each seen about {draws / fmean(sizes):.1f} times"
+        if on_devices:
+            exposure += " in a file of this size, and more often in a smaller one"
+        elif most > UNEVEN_RATIO * least:
+            agent = sizes.index(min(sizes))
+            smallest = Path(rows.files[agent]).name if rows.files else f"agent {agent}"
+            exposure = f"the rows, each seen {least:.1f} to {most:.1f} times, most often those of {smallest}"
+            notes.append(
+                "note: all agents take the same steps and have equal weights, whatever their row counts"
+            )
+    readers = "users of the adapter" if recipe.strategy.name == "isolated" else "peers"
+    return [f"{'privacy':<10} none: {readers} can learn {exposure}; see docs/privacy.md", *notes]

@@ -27,11 +27,16 @@ from symphony_fl.errors import printable
 from symphony_fl.launch.run_directory import read_run_name
 from symphony_fl.learning.model.checkpoint_options import infer_model_overrides
 from symphony_fl.storage.folders import MEMBER
+from symphony_fl.training.arguments import asks_for_privacy
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 EVALUATIONS = 4  # per run, besides the one before training
 MAX_TYPO_ROWS = 2
 _OWN_INPUTS = ("test", "unlabelled", "questions", "writer")
+_CELLS = {
+    "invented": "made-up ones under your schema; the members can learn only the schema and any --questions",
+    "real": "the real ones of your database, whose values the members can learn",
+}
 
 
 def plan_shared_task(
@@ -52,6 +57,12 @@ def plan_shared_task(
         if (value := request.rows.get(key)) and (key, value) != ("writer", "self")
     }
     rows = {key: value for key, value in request.rows.items() if key not in own}
+    if is_private := asks_for_privacy(request.overrides):
+        if "test" not in own:
+            raise LocalRecipeError(
+                "--epsilon: with --peers, each member needs separate rows that may be public (--test)"
+            )
+        rows["test"] = own["test"]
     # With validation, each member would keep the adapter that suits its own rows best, instead of the shared one.
     overrides = [
         "strategy=autonomous",
@@ -78,9 +89,10 @@ def plan_shared_task(
         and options.levels == "auto"
         and not (options.labels or options.has_tools)
     ):
-        if len(answers := _count_answers(options, own["source"], options.split)) == 1:
+        sample = (own["test"], options.test_split) if is_private else (own["source"], options.split)
+        if len(answers := _count_answers(options, *sample)) == 1:
             report("every row has the same answer; planning a classifier to which the members add labels")
-            return plan_shared_task(request, report, answers)
+            return plan_shared_task(reuse_counts(request, recipe), report, answers)
     if "tasks.evaluate_every" not in keys:
         recipe = _change(recipe, "tasks", evaluate_every=math.ceil(recipe.rounds / EVALUATIONS))
     recipe = _change(recipe, "model", revision=_find_commit(recipe.model))
@@ -97,6 +109,14 @@ def plan_shared_task(
     return _change_rows(recipe, rewards=names, **code), Bindings(
         **{key: {options.name: value} for key, value in own.items() if value}
     )
+
+
+def reuse_counts(request: TrainRequest, recipe: Recipe) -> TrainRequest:
+    """Return the request with the noisy count of its plan `recipe`, so that planning again costs no privacy."""
+    if not (options := recipe.privacy).epsilon:
+        return request
+    counted = [f"privacy.units={options.units}", f"privacy.plan_epsilon={options.plan_epsilon}"]
+    return replace(request, overrides=[*request.overrides, *counted])
 
 
 def _find_commit(model: ModelOptions | CohortModel) -> str:
@@ -139,6 +159,8 @@ def describe_task(recipe: Recipe) -> dict[str, str]:
         + ", and solutions of --public rows" * bool(recipe.cohorts.share)
         + ". Rows stay here, but updates can reveal their content",
     }
+    if rows.is_database:
+        facts["cells"] = _CELLS[rows.cells]
     if (privacy := recipe.privacy).epsilon:
         facts["shared"] = (
             f"adapter updates with epsilon {privacy.epsilon:g}, delta {privacy.delta:g} per {privacy.unit or 'row'}, "
@@ -160,9 +182,14 @@ def differs_beyond_labels(draft: Recipe, final: Recipe) -> bool:
 
 
 def find_new_labels(local: Recipe) -> list[str]:
-    """Return the answers in the owner's files that are neither labels of the task nor rare typos. Raises DataError."""
-    rows, counts = local.tasks.rows[0], Counter[str]()
-    for source, split in ((rows.source, rows.split), (rows.test, rows.test_split)):
+    """Return the answers in the owner's files that are neither labels of the task nor rare typos. Raises DataError.
+
+    In a private run, only the test rows can add labels.
+    """
+    rows = local.tasks.rows[0]
+    counts = Counter[str]()
+    training = "" if local.privacy.epsilon else rows.source
+    for source, split in ((training, rows.split), (rows.test, rows.test_split)):
         if rows.labels and source:
             try:
                 counts += _count_answers(rows, source, split)

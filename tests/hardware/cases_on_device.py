@@ -6,6 +6,7 @@ import json
 import pytest
 import simulated_device
 import torch
+from clinic import PUBLIC, invent_visits, save_rows
 from device import greeting, order
 from in_this_process import play, run_here
 from random_models import save_random_model
@@ -14,7 +15,8 @@ from shop_database import write_shop
 
 from clients.home.home import Home
 from clients.service.service import Service
-from symphony_fl.build.learners import recipe_policy
+from symphony_fl.build.learners import recipe_learner, recipe_policy
+from symphony_fl.build.privacy import make_private
 from symphony_fl.build.resources import set_local_resources
 from symphony_fl.cli.main import main
 from symphony_fl.config.allowed import Allowed
@@ -27,6 +29,7 @@ from symphony_fl.learning.feedback.contents import Document, Preference
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import load_base
 from symphony_fl.learning.model.memory_budget import estimate_minimum_bytes, set_memory_budget
+from symphony_fl.learning.privacy.pass_size import AT_ONCE
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.batches import encoded
@@ -35,6 +38,7 @@ from symphony_fl.learning.rl.micro_batches import needs_checkpointing
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.sampling import generate
 from symphony_fl.metrics.history import History
+from symphony_fl.training.duration import SPEEDS
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 SMALL = """rounds=1 agents=2 learner.steps=1 learner.prompts=2 learner.samples=4 tasks.held_out=1
@@ -177,6 +181,40 @@ def test_train_plans_for_the_accelerator_and_its_result_is_served(tmp_path, caps
         assert main([*command, "--run", str(run)]) == 0, capsys.readouterr().err
         assert simulated_device.ops["aten::argmax"] > 0
     assert main(["export", "--run", str(run), "--to", str(tmp_path / "adapter")]) == 0
+
+
+@pytest.mark.parametrize("method", ["learner.supervised=20", "learner.supervised=0 learner.samples=2"])
+def test_a_private_run_batches_its_rows(tmp_path, monkeypatch, method):
+    model = save_random_model(tmp_path / "model", "qwen2", max_position_embeddings=512)
+    overrides = (
+        "privacy.epsilon=8 privacy.units=20 privacy.unit=patient privacy.warm_start=1 privacy.whiten=2"
+    )
+    overrides += f" rounds=1 tracking.plots=false {method}"
+    rows = {"test": save_rows(tmp_path / "public.csv", PUBLIC)}
+    file = save_rows(tmp_path / "rows.csv", invent_visits(8, 2))
+    monkeypatch.setattr("symphony_fl.build.privacy.WHITENING_ROWS", 2)
+    recipe = plan_training(TrainRequest([file], str(model), 1, None, rows, overrides.split()), print)
+    result = play(recipe, tmp_path / "run")
+    assert result["status"] == "completed" and 7.9 < result["privacy"]["epsilon"] <= 8
+
+    policy = recipe_policy(recipe)
+    learner = make_private(recipe_learner(recipe, policy, 0, None, {}), recipe, 0, tmp_path, "run")
+    batches = []
+    with policy.model.get_input_embeddings().register_forward_pre_hook(
+        lambda _, ids: batches.append(len(ids[0]))
+    ):
+        total = learner.sum_clipped(range(8))
+    assert total[0].device.type == "sim" and max(batches) >= 16
+
+
+def test_a_private_plan_counts_the_time_of_each_pass(tmp_path):
+    model = save_random_model(tmp_path / "model", "llama", max_position_embeddings=512)
+    rows = {"test": save_rows(tmp_path / "public.csv", PUBLIC)}
+    file = save_rows(tmp_path / "rows.csv", invent_visits(8))
+    overrides = ["privacy.epsilon=8", "privacy.units=500000"]
+    recipe = plan_training(TrainRequest([file], str(model), 4, None, rows, overrides, minutes=10), print)
+    passes = recipe.agents * recipe.rounds * recipe.learner.supervised / AT_ONCE
+    assert 100 < passes * SPEEDS["cuda"].step_seconds < 600
 
 
 def test_database_self_play_trains_with_its_own_writer(tmp_path):

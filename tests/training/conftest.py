@@ -77,3 +77,9 @@ def play_on_devices(chat_model, tmp_path):
         )
 
     return run
+
+
+@pytest.fixture
+def exact_counts(monkeypatch):
+    """Plan private runs without the noise on their counts, which no seed fixes."""
+    monkeypatch.setattr("symphony_fl.learning.privacy.counts.draw_noise", lambda epsilon: 0)

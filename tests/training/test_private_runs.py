@@ -30,6 +30,8 @@ from symphony_fl.reports.tables import summary_table
 from symphony_fl.storage.private import EdgeError
 from symphony_fl.training.plan import TrainRequest, plan_training
 
+pytestmark = pytest.mark.usefixtures("exact_counts")
+
 PRIVATE = "privacy.epsilon=8", "rounds=2", "agents=2"
 
 
@@ -53,7 +55,21 @@ def test_the_plan_states_the_guarantee_or_its_lack(chat_model, write_tickets, tm
     command = ["train", write_tickets(), "--model", chat_model, "--dry-run", "--epochs", "8", "--run-dir"]
     assert main([*command, str(tmp_path / "a")]) == 0
     assert "none: peers can learn the rows, each seen about 8." in capsys.readouterr().out
-    assert main([*command, str(tmp_path / "b"), "--epsilon", "3", "--privacy-unit", "shop", "--audit"]) == 0
+    assert (
+        main(
+            [
+                *command,
+                str(tmp_path / "b"),
+                "--epsilon",
+                "3",
+                "--privacy-unit",
+                "shop",
+                "--audit",
+                "privacy.units=30",
+            ]
+        )
+        == 0
+    )
     assert (
         "epsilon 3, delta 1e-05 per shop" in (text := capsys.readouterr().out) and "would spend" not in text
     )

@@ -24,11 +24,12 @@ from symphony_fl.learning.privacy.accounting import (
 from symphony_fl.learning.privacy.budget import Budget, charge_step, read_budget, write_budget
 from symphony_fl.learning.privacy.mechanism import SecretGenerator, compute_noisy_sum
 from symphony_fl.learning.privacy.targets import TargetGradients
-from symphony_fl.learning.privacy.units import list_units
 from symphony_fl.learning.privacy.whitening import InputSketch
 from symphony_fl.learning.rl.supervised import encode_targets
 from symphony_fl.learning.skills import SkillError
 from symphony_fl.storage.versions import FormatError
+
+pytestmark = pytest.mark.usefixtures("exact_counts")
 
 PRIVATE = "privacy.epsilon=8", "rounds=2"
 REWARD = """
@@ -203,7 +204,7 @@ def test_a_unit_has_one_agent_and_no_row_displaces_another(plan, write_tickets):
     test = write_tickets("test.csv", [500])
     recipe = plan(write_tickets(numbers=[*range(60), *range(60)]), *PRIVATE, "privacy.unit=shop", test=test)
     parts = build_row_skill(recipe, recipe.tasks.rows[0]).list_parts()
-    assert sorted(unit for part in parts for unit in list_units(part, "shop")) == [
+    assert sorted(unit.indices for part in parts for unit in part.list_units()) == [
         list(range(n, 120, 4)) for n in range(4)
     ]
 
@@ -218,11 +219,11 @@ def test_the_replies_of_a_conversation_are_one_unit(plan, tmp_path):
         )
     recipe = plan(tmp_path / "chats.jsonl", *PRIVATE, test=str(tmp_path / "test.jsonl"))
     parts = build_row_skill(recipe, recipe.tasks.rows[0]).list_parts()
-    assert sorted(unit for part in parts for unit in list_units(part, "")) == [
+    assert sorted(unit.indices for part in parts for unit in part.list_units()) == [
         [n, n + 1] for n in range(0, 24, 2)
     ]
     with pytest.raises(SkillError, match="row 1: 'who' is blank"):
-        list_units(parts[0], "who")
+        replace(parts[0], privacy_unit="who").list_units()
 
 
 def test_whitening_damps_a_common_direction_and_keeps_the_size():

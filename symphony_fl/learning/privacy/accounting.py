@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -17,6 +17,7 @@ import numpy as np
 
 DELTA = 1e-5
 ORDERS = (*range(2, 64), 80, 128, 256, 512)  # integer Renyi orders are exact and fast to compute
+PLAN_DELTA_SHARE = 0.01
 PLD_RESOLUTION = 100  # grid points per epsilon for one step; the rounding is upwards
 
 
@@ -26,6 +27,29 @@ class Steps(NamedTuple):
     noise: float
     rate: float
     steps: int
+
+
+class Cost(NamedTuple):
+    """The guarantee of a mechanism. A plan's adds to that of the steps, whose settings depend on its result."""
+
+    epsilon: float = 0.0
+    delta: float = 0.0
+
+
+FREE = Cost()
+
+
+def price_plan(epsilon: float, run_delta: float) -> Cost:
+    """Return the cost of a plan that spends `epsilon`, in a run with this delta."""
+    return Cost(epsilon, PLAN_DELTA_SHARE * min(run_delta, DELTA)) if epsilon else FREE
+
+
+def compute_total_epsilon(history: Iterable[Steps], plans: Collection[Cost], delta: float = DELTA) -> float:
+    """Return the epsilon of these steps and plans together."""
+    remaining = delta - sum(plan.delta for plan in plans)
+    if remaining <= 0:
+        return math.inf
+    return sum(plan.epsilon for plan in plans) + compute_epsilon(history, remaining)
 
 
 def compute_epsilon(history: Iterable[Steps], delta: float = DELTA) -> float:

@@ -6,19 +6,19 @@ from dataclasses import replace
 
 from symphony_fl.learning.model.memory_budget import MemoryPlan
 
-MAX_RECORDS = 64
+AT_ONCE = 64  # records per pass, at most
 MAX_UNIT_ROWS = 4  # per step, drawn at random; clipping leaves little gain from more
 SAMPLED_UNITS = 16  # whose GRPO groups are decoded together
 GRADIENT_BYTES = 8  # per record and trained parameter: float32, and one copy
-CPU_GRADIENT_BYTES = 1 << 27  # per pass; a CPU gains nothing from more
+ENTRIES = 1 << 24  # elements of the gradients in a pass on a CPU, which gains nothing from more
 
 
 def fit_records(plan: MemoryPlan, trained: int, widths: tuple[int, int], rows: int = 1) -> int:
     """Return how many records fit a pass. Each has `rows` rows of these token counts, and `trained` parameters."""
     record_bytes = GRADIENT_BYTES * trained
-    records = MAX_RECORDS
+    records = AT_ONCE
     if plan.shape.device == "cpu":
-        records = min(records, 2 + CPU_GRADIENT_BYTES // record_bytes)
+        records = min(records, 2 + ENTRIES // trained)
     while records > 1:
         remaining = min(plan.pass_bytes, plan.available - records * record_bytes)
         if replace(plan, pass_bytes=remaining).fits("train", rows * records, rows * records, *widths):

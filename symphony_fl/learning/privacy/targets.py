@@ -14,11 +14,13 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import accumulate, pairwise
 from os.path import commonprefix
+from typing import Any
 
 import torch
 
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.forward import BudgetedForward
+from symphony_fl.learning.model.key_values import KeyValues
 from symphony_fl.learning.model.memory_budget import plan_memory
 from symphony_fl.learning.privacy.mechanism import Gradient, compute_record_gradients, count_records
 from symphony_fl.learning.prompts.context import prompt_tokens
@@ -51,7 +53,8 @@ class TargetGradients:
             forward = policy.forward(train=True)
             is_shared = len(prefix) >= MIN_SHARED_PREFIX and getattr(forward, "allows_gaps", False)
             self.prefix = list(prefix) if is_shared else []
-            self._cache = forward.new_cache()
+            with torch.enable_grad():  # type: ignore[no-untyped-call]
+                self._cache = forward.new_cache()  # unlike one for decoding, it never changes in place
             if is_shared:
                 ids = torch.tensor([prefix], device=forward.device)
                 forward.states(ids, torch.ones_like(ids), torch.ones_like(ids).cumsum(dim=1) - 1, self._cache)
@@ -101,7 +104,7 @@ class TargetGradients:
         if not shared or needs_checkpointing(forward, rows.tokens):
             return -rows.logprobs_apart(forward).sum()
         prompt_ids, prompt_mask, targets, target_mask = rows.tokens
-        cache = copy.deepcopy(self._cache)
+        cache = _copy_cache(self._cache)
         cache.batch_select_indices(torch.zeros_like(targets[:, 0]))
         ids = torch.cat([prompt_ids[:, shared:], targets[:, :-1]], dim=1)
         ones = torch.ones_like(prompt_mask[:, :shared])
@@ -113,6 +116,15 @@ class TargetGradients:
         return -(
             score_states(forward, states, targets, target_mask, gather_logprobs, chunk) * target_mask
         ).sum()
+
+
+def _copy_cache(cache: Any) -> Any:
+    """Return a cache that can grow separately. Transformers' layers share their tensors with the original."""
+    if isinstance(cache, KeyValues):
+        return copy.deepcopy(cache)
+    copied = copy.copy(cache)
+    copied.layers = list(map(copy.copy, cache.layers))
+    return copied
 
 
 def _pack_units(units: Sequence[range], size: int) -> Iterator[list[range]]:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 import numpy as np
 
 from symphony_fl.data.examples import Example
+from symphony_fl.data.units import Unit
 from symphony_fl.learning.environments.arguments import match_name
 from symphony_fl.learning.environments.episode import Episode, Limits, Scenario, Transcript
 from symphony_fl.learning.environments.toolkit import ROUTE, RouteError, Toolkit, load_toolkit
@@ -76,8 +77,17 @@ class EnvironmentSkill(PromptAnswer):
         toolkit = self.load_toolkit()  # before anything else imports its files
         if source.path in ("", GENERATED):
             return generate_rows(list_cells(toolkit), self.generated_tasks)
-        _check_rows(rows := read_rows(source, read_stamp(source.path)), toolkit, source.path)
+        rows = read_rows(source, read_stamp(source.path))
+        if source.protected is None:  # a plan's made-up rows lack the arguments of `reset`
+            _check_rows(rows, toolkit, source.path)
         return rows
+
+    def list_units(self) -> list[Unit]:
+        _check_rows(self._rows, self.load_toolkit(), self.path)
+        return super().list_units()
+
+    def invent_cells(self) -> dict[str, Any]:
+        return {ROUTE: next(iter(self.load_toolkit().signatures))}
 
     @cached_property
     def _levels(self) -> np.ndarray:

@@ -1,7 +1,8 @@
 """The tasks of an environment as rows.
 
 A task is identified by its prompt. Rows without a prompt, or with mostly the same one, differ only through `reset`.
-They are identified by their place in the file, and their messages move to the column `MESSAGES`.
+They are identified by their place in the file, and their messages move to the column `MESSAGES`. Protected rows
+keep any prompt, and are otherwise identified by their cells, since a place depends on other rows.
 """
 
 from __future__ import annotations
@@ -15,9 +16,12 @@ from typing import Any
 import numpy as np
 
 from symphony_fl.data.columns import PROMPT_NAMES
+from symphony_fl.data.errors import DataError
 from symphony_fl.data.examples import Examples, load_examples
+from symphony_fl.data.independent_rows import PublicForm
 from symphony_fl.data.names import select_names
-from symphony_fl.data.tables import Table, read_table
+from symphony_fl.data.tables import Table
+from symphony_fl.data.units import hash_row
 from symphony_fl.data.values import is_conversation
 from symphony_fl.learning.environments.arguments import get_cell
 from symphony_fl.learning.environments.toolkit import ROUTE, Toolkit, ToolkitError
@@ -69,11 +73,11 @@ def generate_rows(cells: tuple[Cell, ...], count: int) -> RowSet:
 @lru_cache(maxsize=16)
 def read_rows(source: RowSource, stamp: Stamp) -> RowSet:
     """Read rows once per version of their file. Only a column with a usual name becomes the prompt unasked."""
-    table = read_table(source.path, split=source.split, config=source.config)
+    table = source.read_table()
     needs_answers = source.metric != "reward"
-    has_prompt = source.prompt or source.template or select_names(table.column_names, *PROMPT_NAMES)
-    if not (has_prompt or (len(table) and any(map(is_conversation, table[0].values())))):
-        return RowSet(_identify(table.source, zip(table.numbers, table, strict=True), source.answer))
+    if not _has_prompts(source, table):
+        numbered = zip(table.numbers, table, strict=True)
+        return RowSet(_identify(table.source, numbered, source.answer, source.protected))
     examples = load_examples(
         table,
         prompt=source.prompt,
@@ -85,8 +89,9 @@ def read_rows(source: RowSource, stamp: Stamp) -> RowSet:
         every_reply=False,
         check_answer=partial(check_answer, source.metric) if needs_answers else None,
         check_roles=source.check_roles,
+        protected=source.protected,
     )
-    if 2 * len(np.unique(examples.hashes)) <= len(examples):
+    if source.protected is None and 2 * len(np.unique(examples.hashes)) <= len(examples):
         rows = (
             (
                 one.number,
@@ -102,17 +107,41 @@ def read_rows(source: RowSource, stamp: Stamp) -> RowSet:
     return RowSet(examples)
 
 
-def _identify(source: str, rows: Iterable[tuple[int, dict[str, Any]]], answer: str) -> Examples:
-    """Return numbered rows as examples whose prompts only name them."""
-    table, blank = Table(source), [{"role": "user", "content": ""}]
-    table.extend(
-        (
-            number,
-            {MESSAGES: blank} | row | {IDENTITY: f"{name_kind(row)} ({Path(source).name}, {number})".strip()},
+def _has_prompts(source: RowSource, table: Table) -> bool:
+    """Return whether the rows have a prompt. Raises DataError if protected rows differ in that."""
+    if source.prompt or source.template:
+        return True
+    if not len(table):
+        return False
+    if source.protected is None:
+        return _has_prompt(dict.fromkeys(table.column_names) | table[0])
+    flags = list(map(_has_prompt, table))
+    if any(flags) and not all(flags):
+        where = table.locate(table.numbers[flags.index(False)])
+        raise DataError(
+            f"{table.source}, {where}: has no prompt, unlike other rows; name its column with --prompt"
         )
-        for number, row in rows
-    )
+    return flags[0]
+
+
+def _has_prompt(row: Mapping[str, Any]) -> bool:
+    """Return whether a row has messages, or a column with a prompt's usual name."""
+    return bool(select_names(row, *PROMPT_NAMES)) or any(map(is_conversation, row.values()))
+
+
+def _identify(
+    source: str, rows: Iterable[tuple[int, dict[str, Any]]], answer: str, protected: PublicForm | None = None
+) -> Examples:
+    """Return numbered rows as examples whose prompts only name them."""
+
+    def add_identity(number: int, row: dict[str, Any]) -> dict[str, Any]:
+        place = f"{Path(source).name}, {number}" if protected is None else hash_row(row)
+        blank = [{"role": "user", "content": ""}]
+        return {MESSAGES: blank} | row | {IDENTITY: f"{name_kind(row)} ({place})".strip()}
+
+    table = Table(source)
+    table.extend((number, add_identity(number, row)) for number, row in rows)
     options = {"require_answer": False, "deduplicate": False, "use_layout": False, "compare_labels": False}
-    examples = load_examples(table, prompt=IDENTITY, answer=answer, **options)  # type: ignore[arg-type]
+    examples = load_examples(table, prompt=IDENTITY, answer=answer, protected=protected, **options)  # type: ignore[arg-type]
     examples.unused_columns = []
     return examples

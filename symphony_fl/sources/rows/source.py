@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,6 +18,7 @@ from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.tasks.task_sampler import TaskSampler
 from symphony_fl.sources.documents.corpus import has_prose_files
 from symphony_fl.sources.rows import inheritance
+from symphony_fl.sources.rows.label_counts import LabelCounts
 
 if TYPE_CHECKING:
     from symphony_fl.learning.rl.grpo import TaskProposer
@@ -96,8 +98,11 @@ class Rows(Source):
         from symphony_fl.sources.rows.inference import describe_data
 
         rows = recipe.tasks.rows[0]
+        profile = plan.profile
+        if recipe.privacy.epsilon and not rows.test:  # made-up rows have no counts worth showing
+            profile = replace(profile, counts=LabelCounts())
         inherited = inheritance.describe_inheritance(plan.earlier, rows, plan.profile) if plan.earlier else []
-        return describe_data(plan.profile, rows) + inherited
+        return describe_data(profile, rows) + inherited
 
     def check_privacy(self, recipe: Recipe) -> None:
         pass

@@ -26,8 +26,8 @@ from symphony_fl.learning.feedback.contents import Content, Preference
 from symphony_fl.learning.feedback.records import Record
 from symphony_fl.learning.model.forward import BudgetedForward
 from symphony_fl.learning.privacy import mechanism
-from symphony_fl.learning.privacy.mechanism import AT_ONCE as AT_ONCE
-from symphony_fl.learning.privacy.mechanism import ENTRIES as ENTRIES
+from symphony_fl.learning.privacy.pass_size import AT_ONCE as AT_ONCE
+from symphony_fl.learning.privacy.pass_size import ENTRIES as ENTRIES
 from symphony_fl.learning.rl.batches import TextRows
 
 
@@ -75,7 +75,8 @@ class PrivateDPO:
         rows = student.encoded(
             [(pair.prompt, text) for pair in pairs for text in (pair.chosen, pair.rejected)]
         )
-        policy, ref_logprobs = student.policy, student.logprobs_by(student.reference, rows)
+        policy = student.policy
+        ref_logprobs = student.logprobs_by(student.reference, rows)
         size = 2 * mechanism.count_records(policy, rows.tokens.widths, 2)
         for start in range(0, len(rows), size):
             part = rows[start : start + size]

@@ -18,19 +18,31 @@ from symphony_fl.learning.skills.base import RESERVED_ONE_IN
 
 
 def plant_canaries(
-    table: Table, load: Callable[..., Examples], count: int, labels: Sequence[str]
+    table: Table,
+    load: Callable[..., Examples],
+    count: int,
+    labels: Sequence[str],
+    *,
+    is_protected: bool = False,
 ) -> dict[int, str]:
     """Append `count` canaries to a table that `load` reads, and return their other answers by row number.
 
-    Raises DataError if the table's columns cannot hold them.
+    With `is_protected`, they depend on no real row. Raises DataError if the table's columns cannot hold them.
     """
-    real, candidates = load(table), Table(table.source)
-    rng, columns = random.Random(f"{Path(table.source).name} {real.hashes[0]}"), real.columns
+    real = load(table)
+    columns = real.columns
+    candidates = Table(table.source)
+    if is_protected:
+        rng = random.Random(table.source)
+        blank = {}
+    else:
+        rng = random.Random(f"{Path(table.source).name} {real.hashes[0]}")
+        blank = dict.fromkeys(real.column_names)
     choices = labels if len(labels) > 1 else [str(number) for number in range(100, 1000)]
     pairs = [rng.sample(choices, 2) for _ in range(3 * count + 30)]
 
     def invent(answer: str) -> dict[str, Any]:
-        row: dict[str, Any] = dict.fromkeys(real.column_names) | {columns.answer: answer}
+        row: dict[str, Any] = blank | {columns.answer: answer}
         for name in columns.list_used()["prompt"]:
             row[name] = text = " ".join(_invent_word(rng) for _ in range(2))
             if columns.conversational:

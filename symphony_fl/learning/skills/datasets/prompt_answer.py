@@ -21,10 +21,13 @@ from typing import Any, ClassVar, NamedTuple, Self
 import numpy as np
 
 from symphony_fl.data.examples import Example, RoleCheck
+from symphony_fl.data.independent_rows import PublicForm
 from symphony_fl.data.tables import DataError
 from symphony_fl.data.templates import parse_template, split_template
+from symphony_fl.data.units import Unit
 from symphony_fl.learning.skills.answers import score_answer, score_fields
 from symphony_fl.learning.skills.base import SkillError, Task, Vote, check_difficulty, is_reserved
+from symphony_fl.learning.skills.datasets.protected import split_units
 from symphony_fl.learning.skills.datasets.row_sets import (
     LENGTH_LEVELS,
     Partition,
@@ -69,6 +72,8 @@ class PromptAnswer:
     unlabelled : a file of further rows, whose answers are unknown.
     keeps_duplicates : train on every row of a prompt, so that no row displaces another.
     canaries : made-up rows that are added to each training file.
+    privacy_unit : in a private run, the column that names the units, or empty for rows. The training rows are then
+        read and divided independently of each other, and none is evaluated.
     """
 
     name: str
@@ -102,6 +107,7 @@ class PromptAnswer:
     unlabelled: str = ""
     keeps_duplicates: bool = False
     canaries: int = 0
+    privacy_unit: str | None = None
     reads_source: ClassVar[bool] = False  # a request's prompt and answer show the agent's private data
     runs_tools: ClassVar[bool] = False  # a completion is the transcript of an episode
     fixed_options: ClassVar[tuple[str, ...]] = ()  # that `symphony eval` cannot change
@@ -122,6 +128,11 @@ class PromptAnswer:
     def has_rewards(self) -> bool:
         """Whether the user's code judges the completions."""
         return self.rewards is not None
+
+    @property
+    def is_protected(self) -> bool:
+        """Whether the training rows are those of a private run."""
+        return self.privacy_unit is not None
 
     @cached_property
     def frame(self) -> tuple[str, str]:
@@ -159,9 +170,21 @@ class PromptAnswer:
     @cached_property
     def own_rows(self) -> np.ndarray:
         """Indices of the rows that this agent trains on."""
+        if self.is_protected:
+            return np.array(sorted(index for unit in self.list_units() for index in unit.indices), np.int64)
         with self._naming_errors(f"{self.path}: "):
             shares = split_rows(self._rows, self._test, self.partition, self._validation_hashes)
         return shares[self.agent % len(shares)]
+
+    def list_units(self) -> list[Unit]:
+        """Return the units that this agent trains on in a private run. Raises SkillError."""
+        with self._naming_errors(f"{self.path}: "):
+            shares = split_units(self._rows, self._test, self.partition, self.privacy_unit or "", self.labels)
+        return shares[self.agent % len(shares)]
+
+    def invent_cells(self) -> dict[str, Any]:
+        """Return the cells that a made-up row needs besides its prompt and answer."""
+        return {}
 
     @cached_property
     def validation_tasks(self) -> tuple[Task, ...]:
@@ -236,9 +259,9 @@ class PromptAnswer:
     def draw_held_out(self, rng: np.random.Generator, count: int) -> list[Task]:
         """Return all test data, or else up to `count` held-out rows. Raises SkillError if there are none.
 
-        Agents of a simulation all get the same.
+        Agents of a simulation all get the same. Protected rows are never held out.
         """
-        if self.test:
+        if self.test or self.is_protected:
             return self.test_tasks()
         if self.files:
             parts = [replace(self, files=(), source=file) for file in self.files]
@@ -500,7 +523,14 @@ class PromptAnswer:
             every_reply,
             self.check_roles,
             self.canaries if deduplicate else 0,
+            self._describe_public_form() if deduplicate and self.is_protected else None,
         )
+
+    def _describe_public_form(self) -> PublicForm:
+        """Return the facts about protected rows that the test rows show."""
+        if self._test is None:
+            return PublicForm()
+        return PublicForm(tuple(self._test.examples.column_names), self._test.examples.columns.notation)
 
     def _read(self, source: RowSource, progress: Progress | None) -> RowSet:
         """Load a source's rows as prompts and answers. Subclasses override this to read other kinds of source."""

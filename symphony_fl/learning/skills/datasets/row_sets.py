@@ -14,7 +14,9 @@ from typing import Any
 
 import numpy as np
 
+from symphony_fl.data.ambiguity import check_unambiguous
 from symphony_fl.data.examples import Example, Examples, RoleCheck, load_examples
+from symphony_fl.data.independent_rows import PublicForm
 from symphony_fl.data.partitions import partition_rows
 from symphony_fl.data.tables import DataError, Table, list_data_files, read_table
 from symphony_fl.learning.skills.answers import check_answer
@@ -47,6 +49,14 @@ class RowSource:
     every_reply: bool = True
     check_roles: RoleCheck | None = None
     canaries: int = 0
+    protected: PublicForm | None = None
+
+    def read_table(self, progress: Callable[[str], None] | None = None) -> Table:
+        """Read the dataset's rows. Raises DataError."""
+        table = read_table(self.path, split=self.split, config=self.config, progress=progress)
+        if self.protected is not None:
+            check_unambiguous(self.path, self.split, self.config)
+        return table
 
 
 @dataclass(frozen=True)
@@ -131,7 +141,7 @@ def load_row_set(
         if (rows := read(str(Path(source.path).expanduser())) if read else None) is not None:
             table.extend(enumerate(rows, start=1))
         else:
-            table = read_table(source.path, split=source.split, config=source.config, progress=progress)
+            table = source.read_table(progress)
         load = partial(
             load_examples,
             prompt=source.prompt,
@@ -146,10 +156,14 @@ def load_row_set(
             check_roles=source.check_roles,
             check_answer=partial(check_answer, source.metric) if needs_answers else None,
             progress=progress,
+            protected=source.protected,
         )
         if len(_loaded) == _CACHED:
             del _loaded[next(iter(_loaded))]
-        decoys = plant_canaries(table, load, source.canaries, source.labels) if source.canaries else {}
+        decoys = {}
+        if source.canaries:
+            is_protected = source.protected is not None
+            decoys = plant_canaries(table, load, source.canaries, source.labels, is_protected=is_protected)
         _loaded[key] = RowSet(load(table))
         _loaded[key].decoys = decoys
     return _loaded[key]
