@@ -57,14 +57,15 @@ def skip_plots(monkeypatch):
 @pytest.fixture
 def unpack_inputs(unpack, monkeypatch):
     """Return a function that extracts a release's data and models into a new home directory."""
-    from symphony_fl.learning.model.base_model import release_bases
-    from symphony_fl.learning.model.text_model import load_text_model
+    from symphony_fl.learning.model import adapters, base_model, text_model
 
     def extract(release):
         inputs = unpack(release, "inputs")
         monkeypatch.setenv("HOME", str(inputs.parent))
-        release_bases()  # cached models have the same names, but the paths of another test's home
-        load_text_model.cache_clear()
+        # Cached models have the same names, but the paths of another test's home.
+        monkeypatch.setattr(adapters, "_policies", {})
+        monkeypatch.setattr(base_model, "_bases", {})
+        text_model.load_text_model.cache_clear()
         return inputs
 
     return extract
