@@ -170,7 +170,8 @@ class Recorder:
 
     def validate(self, kind: str, details: Mapping[str, object]) -> Report:
         """Check an agent's untrusted metrics and per-task outcomes, and return its report. Raises MessageError."""
-        metrics, solved = _validate_metrics(details.get("metrics", {})), details.get("solved", "")
+        metrics = _validate_metrics(details.get("metrics", {}))
+        solved = details.get("solved", "")
         if kind == "evaluate":
             _check_accuracies(metrics, self._skills)
             _check_solved(solved)

@@ -113,7 +113,8 @@ def run_rounds(grid: Grid, run: Run) -> None:
 
     A failure is published and re-raised. An interruption publishes nothing, so that the run can be resumed.
     """
-    recipe, folder = run.recipe, run.folder
+    recipe = run.recipe
+    folder = run.folder
     log(INFO, "symphony: recipe %s (digest %s), folder %s", recipe.name, recipe.digest, folder)
     greeting = pack_greeting(run.name, recipe)
     roster = Roster(recipe.agents, greeting, last_round(recipe), recipe.capacity, len(recipe.list_cohorts()))
@@ -162,7 +163,8 @@ def _gather_agents(grid: Grid, run: Run, roster: Roster) -> None:
 
 def _run_strategy(grid: Grid, run: Run, roster: Roster, history: History, tracker: Tracker) -> dict[str, Any]:
     """Record the agents' identities, run the strategy to its end, and return its additional result fields."""
-    recipe, config = run.recipe, run.build_config()
+    recipe = run.recipe
+    config = run.build_config()
     write_json(run.folder / AGENTS, roster.summary())
     for member in roster.members():
         model = recipe.select_cohort(member.cohort).model.name
@@ -212,7 +214,9 @@ def _drive_rounds(grid: Grid, run: Run, roster: Roster, recorder: Recorder) -> N
     Raises NoRoundError if no agent finishes the last round, and NoEvaluationError if all initial or all later
     evaluations fail.
     """
-    recipe, config, history = run.recipe, run.build_config(), recorder.history
+    recipe = run.recipe
+    config = run.build_config()
+    history = recorder.history
     finished = _count_finished_rounds(recipe, roster, history)
     if finished:
         log(INFO, "symphony: resuming after round %d", finished)

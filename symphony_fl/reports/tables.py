@@ -161,13 +161,14 @@ def _describe_autonomy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
     """Return the summary lines on how an autonomous run ended and whether its agents agree; none for other runs."""
     if "ended_by" not in result:
         return []
+    identical = "identical on the finished agents"
+    if "cohorts" in result:
+        identical += " of each cohort"
     lines = [
         ("ended by", result["ended_by"]),
         (
             "shared state",
-            "identical on the finished agents" + " of each cohort" * ("cohorts" in result)
-            if result["states_agree"]
-            else "differs between agents",
+            identical if result["states_agree"] else "differs between agents",
         ),
         (
             "rounds trained",
@@ -211,7 +212,8 @@ def tracked_at(result: Mapping[str, Any]) -> tuple[str, str]:
 
     `result` is a run's result.json; its `mlflow_uri` names the store, also for TensorBoard and W&B.
     """
-    uri, link = str(result["mlflow_uri"]), result.get("mlflow_link", "")
+    uri = str(result["mlflow_uri"])
+    link = result.get("mlflow_link", "")
     kind, _, folder = uri.partition(":")
     if kind == "tensorboard":
         return "TensorBoard", f"tensorboard --logdir {folder}"
@@ -244,7 +246,8 @@ def comparison(runs: Sequence[Mapping[str, Any]]) -> Table:
     short = first if first and len(first) <= WIDEST else "the first"
     head = ("recipe", "runs", "before", "after", *([f"vs. {short}"] if several else []))
     has_loss = any(run.get("loss_after") is not None for run in runs)
-    head += ("held-out loss",) * has_loss
+    if has_loss:
+        head += ("held-out loss",)
     lines = []
     for name in names:
         cells = (name, _format_counts(run for run in runs if run["recipe"] == name))

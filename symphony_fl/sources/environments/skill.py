@@ -109,7 +109,8 @@ class EnvironmentSkill(PromptAnswer):
         from symphony_fl.learning.prompts.targets import close_reasoning
         from symphony_fl.learning.prompts.tool_formats import choose_tool_format
 
-        toolkit, messages = self.load_toolkit(), self.chat(task)
+        toolkit = self.load_toolkit()
+        messages = self.chat(task)
         tool_format = choose_tool_format(base.transformers_tokenizer(), form.thinking)
         is_request = task.example is None or not task.example.number
         row = {"prompt": messages} | _list_columns(task.example)
@@ -148,7 +149,8 @@ class EnvironmentSkill(PromptAnswer):
 
     def inspect_answers(self, answers: Sequence[tuple[Task, str, float]]) -> dict[str, float]:
         """Count the tools that no episode called, in environments that often fail. Their names are private."""
-        toolkit, uncalled = self.load_toolkit(), 0
+        toolkit = self.load_toolkit()
+        uncalled = 0
         for name, tools in toolkit.signatures.items():
             own = [
                 (text, score)
@@ -197,7 +199,8 @@ class EnvironmentSkill(PromptAnswer):
 
     def _judge(self, tasks: Sequence[Task], episodes: Sequence[Episode], step: int) -> list[float]:
         """Return the total reward of each episode, or NaN where every source of rewards gave None."""
-        instances, totals = [episode.instance for episode in episodes], [math.nan] * len(tasks)
+        instances = [episode.instance for episode in episodes]
+        totals = [math.nan] * len(tasks)
         if self.rewards is not None:
             rows = [_list_columns(task.example) for task in tasks]
             columns = {name: [row.get(name) for row in rows] for row in rows for name in row}

@@ -28,7 +28,8 @@ from symphony_fl.learning.environments.toolkit import ROUTE, Toolkit, ToolkitErr
 from symphony_fl.learning.skills.answers import check_answer
 from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, Stamp
 
-IDENTITY, MESSAGES = "_task", "_messages"
+IDENTITY = "_task"
+MESSAGES = "_messages"
 KIND_COLUMNS = (ROUTE, "kind", "level")
 MAX_KINDS = 64
 
@@ -45,7 +46,8 @@ def list_cells(toolkit: Toolkit) -> tuple[Cell, ...]:
     """Return the combinations of environment, `kinds` and `levels` that a toolkit declares. Raises ToolkitError."""
     cells: list[Cell] = []
     for name, instance in toolkit.samples.items():
-        kinds, levels = getattr(instance, "kinds", [None]), getattr(instance, "levels", [None])
+        kinds = getattr(instance, "kinds", [None])
+        levels = getattr(instance, "levels", [None])
         levels = range(1, levels + 1) if isinstance(levels, int) else levels
         for key, values in (("kinds", kinds), ("levels", levels)):
             is_list = isinstance(values, list | tuple | range) and 0 < len(values) <= MAX_KINDS
@@ -99,7 +101,8 @@ def read_rows(source: RowSource, stamp: Stamp) -> RowSet:
             )
             for one in examples
         )
-        skipped, examples = examples.skipped, _identify(table.source, rows, examples.answer_column)
+        skipped = examples.skipped
+        examples = _identify(table.source, rows, examples.answer_column)
         examples.skipped = skipped
     elif source.deduplicate:
         examples.drop_duplicates()
