@@ -46,6 +46,7 @@ nav:
       - Hardware: hardware.md
       - Recipes: recipes.md
       - Options: options.md
+      - Defaults: defaults.md
       - Bids and ledgers: society.md
       - Security: security.md
   - Scorecard: scorecard.md

@@ -1,4 +1,4 @@
-"""Write the generated pages of the documentation: docs/options.md and docs/reference/. `make docs` runs this first.
+"""Write the generated pages: docs/options.md, defaults.md and docs/reference/. `make docs` runs this first.
 
     python scripts/write_docs.py
 
@@ -11,6 +11,8 @@ import subprocess
 import sys
 from importlib import import_module
 from pathlib import Path
+
+from symphony_fl.training.presets import PRESETS, read_preset
 
 ROOT = Path(__file__).resolve().parents[1]
 DOCS = ROOT / "docs"
@@ -31,15 +33,33 @@ PACKAGES = (
 """What the API reference covers, one page each; `mkdocs.yml` lists the same pages."""
 INTERNAL = "Internal. New programs should use the [public API](api.md).\n\n"
 GENERATED = "<!-- Written by scripts/write_docs.py; do not edit. -->\n\n"
+DEFAULTS_HEAD = """# Defaults
+
+`symphony train` starts from these presets, of which a later row replaces an earlier one. It then adjusts them to the
+[model's size](train.md#model-size), the hardware and the time limit. Your `key=value` overrides come last.
+`--explain` prints the origin of each value in your run.
+"""
 
 
 def main() -> None:
     """Write all pages; exits with an error if the options cannot be had."""
     (DOCS / "options.md").write_text(GENERATED + options_page(), encoding="utf-8")
+    (DOCS / "defaults.md").write_text(GENERATED + render_defaults(), encoding="utf-8")
     (DOCS / "reference" / "api.md").write_text(GENERATED + render_public_api(), encoding="utf-8")
     for package in PACKAGES:
         page = DOCS / "reference" / f"{package.rpartition('.')[2]}.md"
         page.write_text(f"{GENERATED}# {package}\n\n{INTERNAL}::: {package}\n", encoding="utf-8")
+
+
+def render_defaults() -> str:
+    """Render a table of each preset of `symphony train`."""
+    page = DEFAULTS_HEAD
+    for name in PRESETS:
+        page += f"\n## {name}\n\n| Applies to | Values | Reason |\n|---|---|---|\n"
+        for part in read_preset(name).values():
+            values = " ".join(f"`{key}={str(value).lower()}`" for key, value in part.values.items())
+            page += f"| {part.when} | {values} | {part.reason} |\n"
+    return page
 
 
 def render_public_api() -> str:

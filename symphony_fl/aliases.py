@@ -19,7 +19,7 @@ from typing import Any, TypeVar, cast
 _PREFIX = "symphony_fl."
 _Callable = TypeVar("_Callable", bound=Callable[..., Any])
 
-ALIASES: dict[str, str | int | tuple[str, ...]] = {
+ALIASES: dict[str, str | float | tuple[str, ...]] = {
     # 0.1
     "build.components:check_recipe": "build.checks:check_recipe",
     "capabilities": "metrics.capabilities",
@@ -169,6 +169,10 @@ ALIASES: dict[str, str | int | tuple[str, ...]] = {
     "training.inference": "sources.rows.inference",
     "training.label_counts": "sources.rows.label_counts",
     # 0.4
+    "sources.databases.source:DENSITY": 0.25,
+    "sources.environments.source:DENSITY": 0.25,
+    "sources.environments.source:REWARD_WEIGHT": 0.9,
+    "sources.rows.source:TARGET_RATE": 4e-3,
     "build.privacy:check_units": "build.exposure:check_units",
     "learning.privacy.mechanism:AT_ONCE": "learning.privacy.pass_size:AT_ONCE",
     "learning.privacy.mechanism:ENTRIES": "learning.privacy.pass_size:ENTRIES",

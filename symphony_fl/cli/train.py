@@ -166,6 +166,9 @@ def train(
             "--public", help="DATA is public, so different models may exchange solutions (cohorts.share)."
         ),
     ] = False,
+    explain: Annotated[
+        bool, typer.Option("--explain", help="Print the origin of each planned value, and its reason.")
+    ] = False,
 ) -> int:
     """Train a model on your data with gossiping agents."""
     words = words or []
@@ -228,7 +231,18 @@ def train(
     on_devices = network is not None or (dry_run and strategies[-1:] == ["autonomous"])
     model, others = split_models(model, models)
     request = TrainRequest(
-        data, model, peers or agents, partition, rows, overrides, on_devices, epochs, minutes, start, others
+        data,
+        model,
+        peers or agents,
+        partition,
+        rows,
+        overrides,
+        on_devices,
+        epochs,
+        minutes,
+        start,
+        others,
+        explain,
     )
     if peers:
         from symphony_fl.cli.peers import follow_run, found_run

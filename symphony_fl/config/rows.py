@@ -183,7 +183,7 @@ class RowsOptions(Options):
     @property
     def uses_real_cells(self) -> bool:
         """Whether training reads the values of a database."""
-        return self.is_database and self.cells == "real"
+        return self.metric == "sql" and self.cells == "real"
 
 
 def is_model_writer(writer: str) -> bool:

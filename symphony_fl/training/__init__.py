@@ -2,10 +2,12 @@
 
 api.py          the Python entry point
 arguments.py    the request, checked and parsed
-plan.py         the recipe for a dataset; defaults.py: its defaults; description.py: its report
+plan.py         the recipe for a dataset; description.py: its report
+facts.py        its inputs; draft.py: its state; choices.py: a value with its reason
+presets/        the defaults by kind of task; adjustments/: their selection and changes; defaults.py: their order
 continuation.py the settings that `--from` takes from an earlier run
 shared_task.py  the recipe and the labels of `--peers`
-privacy.py      the settings of `--epsilon`, and the plan's lines on privacy
+privacy.py      the arguments of `--epsilon`, and the plan's lines on privacy
 public_inputs.py    the inputs of a private plan; survey.py: its noisy counts; made_up_rows.py: rows of their form
 cohorts.py      the settings of `--models`
 scaling.py      the defaults that depend on the model's size

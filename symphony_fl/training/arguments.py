@@ -40,6 +40,7 @@ class TrainRequest:
     epochs, minutes : passes over the rows, and a limit on the time; by default one pass within a cap.
     start : a run or PEFT folder to continue from, whose base model is the default of `model`.
     other_models : further base models, which agents take in turn with `model`.
+    explain : also report the origin of each planned value.
     """
 
     data: Sequence[str]
@@ -53,6 +54,7 @@ class TrainRequest:
     minutes: float | None = None
     start: str = ""
     other_models: Sequence[str] = ()
+    explain: bool = False
 
 
 @dataclass(frozen=True)
@@ -115,6 +117,8 @@ def parse_request(request: TrainRequest) -> Arguments:
     options = _collect_row_options(request)
     source = _detect_source(request, options)
     overrides = _name_selfplay([item for item in request.overrides if not item.startswith(ROW_KEY)], source)
+    if "exchange.rule.fan_in" in list_keys(overrides):  # only this rule has it
+        overrides.insert(0, "exchange.rule.name=tree")
     if start is not None and "adapter.start" in list_keys(overrides):
         raise LocalRecipeError("--from and adapter.start both name an adapter; give one of them")
     return Arguments(request, source, options, overrides, start)
@@ -182,10 +186,10 @@ def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
     options |= {key: value for key, value in request.rows.items() if value}
     for item in request.overrides:
         key, _, value = item.partition("=")
-        if key in ("tasks.rows", "tasks.skills"):
+        if key == "tasks.rows" or (key == "tasks.skills" and value.strip("[]'\" ") != options["name"]):
             raise LocalRecipeError(f"{key}: train defines it; change one option with {ROW_KEY}OPTION=VALUE")
         if key.startswith(ROW_KEY):
-            options[key.removeprefix(ROW_KEY)] = value
+            options[key.removeprefix(ROW_KEY)] = [] if value == "[]" else value
     resolve_row_paths({"tasks": {"rows": [options]}}, Path.cwd())
     return options
 
@@ -208,7 +212,7 @@ def _detect_source(request: TrainRequest, options: Values) -> Source:
 
 
 def _name_selfplay(overrides: list[str], source: Source) -> list[str]:
-    """Return the overrides, preceded by `selfplay=NAME` if they only imply a proposer, as `selfplay.group=8` does."""
+    """Return the overrides, preceded by `selfplay.name` if they only imply a proposer, as `selfplay.group=8` does."""
     options = {
         key.removeprefix("selfplay.") for key in list_keys(overrides) if key.split(".")[0] == "selfplay"
     }
@@ -218,7 +222,7 @@ def _name_selfplay(overrides: list[str], source: Source) -> list[str]:
         return overrides
     first = next(iter(source.proposers), CellsOptions).model_fields
     name = first["name"].default if source.selector or options <= first.keys() else "cells"
-    return [f"selfplay={name}", *overrides]
+    return [f"selfplay.name={name}", *overrides]
 
 
 def _name_skill(source: str) -> str:

@@ -14,11 +14,8 @@ AMX_PARAMETERS = 1e9  # smaller models keep float32, which runs without the over
 
 def choose_cpu_precision(recipe: Recipe, keys: set[str]) -> tuple[dict[str, str], list[str]]:
     """Return bfloat16, with a note, for a large model on a CPU with AMX, unless the user set a precision."""
-    if (
-        keys & {"model.dtype", "model.quantization"}
-        or not has_amx()
-        or count_parameters(recipe) <= AMX_PARAMETERS
-    ):
+    is_chosen = "model.dtype" in keys or recipe.model.quantization != "none"
+    if is_chosen or not has_amx() or count_parameters(recipe) <= AMX_PARAMETERS:
         return {}, []
     return {"dtype": "bfloat16"}, [
         "this CPU has AMX, so the model runs in bfloat16; to use the run on other CPUs, set model.dtype=float32"

@@ -1,42 +1,19 @@
-"""The settings of `symphony train --epsilon`, and the plan's lines on privacy."""
+"""The arguments of `symphony train --epsilon`, and the plan's lines on privacy."""
 
 from __future__ import annotations
 
-import math
-from bisect import bisect_right
-from collections.abc import Callable
 from pathlib import Path
 from statistics import fmean
 
-from symphony_fl.build.checks import check_recipe
-from symphony_fl.build.privacy import can_prepare_start, compute_plan_cost, compute_rate, get_batch
-from symphony_fl.build.sources import PlanContext, Values, get_source
-from symphony_fl.config.layers import merged
+from symphony_fl.build.privacy import compute_rate
+from symphony_fl.build.sources import get_source
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError
-from symphony_fl.learning.privacy.accounting import calibrate_noise
-from symphony_fl.training.duration import estimate_durations
-from symphony_fl.training.length import DEFAULT_MINUTES, PLANNED_SHARE, count_draws, count_rows
-from symphony_fl.training.scaling import choose_scale
+from symphony_fl.training.length import count_draws, count_rows
 
-ROUNDS = 24
-RATE = 8e-2
-FULL_SIGNAL = 50.0  # batch over noise multiplier, below which the rate falls in proportion
-TARGET_CLIP = 4.0  # a lower one weights a solved row like a wrong one
-LAYERS = 0.4  # noise in earlier layers costs more than they learn
-MIN_BATCH = 8
-MAX_EPOCHS = 6
-DENSITY = (
-    0.25  # of the trained layers; noise hides the largest changes, so fewer would lose most of the signal
-)
-WHITENED_DIRECTIONS, WARM_STEPS = 64, 20
 CANARIES = 64
 FEW_UNITS = 300
 UNEVEN_RATIO = 1.2  # between the row counts of two agents
-_GRPO_KEYS = (
-    "prompts samples temperature clip_low clip_high normalization scale_rewards ratio ratio_cap kl_correction "
-    "kl_reference truncation_penalty objective explore"
-)
 
 
 def add_privacy_overrides(
@@ -51,77 +28,6 @@ def add_privacy_overrides(
             raise LocalRecipeError(f"{key}: is also set by an argument; remove one")
     added["privacy.canaries"] = CANARIES * audit
     return [f"{key}={value}" for key, value in added.items() if value] + overrides
-
-
-def choose_private_defaults(plan: PlanContext, defaults: Values, plain: Recipe) -> Values:
-    """Return `defaults` without the parts that read rows outside the noisy sum. `plain` is their recipe."""
-    rows = plain.tasks.rows[0]
-    if plain.open_ended:
-        raise LocalRecipeError("--epsilon: a budget needs a number of rounds, not strategy.open_ended")
-    is_supervised = bool(getattr(plain.learner, "supervised", 0))
-    if is_supervised and (idle := plan.keys & {f"learner.{key}" for key in _GRPO_KEYS.split()}):
-        raise LocalRecipeError(
-            f"{min(idle)}: a private run on answers uses no GRPO, unless learner.supervised=0"
-        )
-    learner: Values = {"steps": 1, "beta2": 0.99, "learning_rate": RATE * choose_scale(plain).rate_factor}
-    if plain.learner.name == "grpo":
-        learner |= {"adjust_logits": False, "schedule": "linear"}
-    layers = plain.privacy.layers if "privacy.layers" in plan.keys else LAYERS
-    values: Values = {
-        "rounds": ROUNDS,
-        "learner": learner | ({} if is_supervised else {"normalization": "token", "scale_rewards": "group"}),
-        "tasks": {"validation": 0, "patience": 0, "order": "random"},
-        "privacy": {"layers": layers},
-    }
-    if is_supervised:
-        values["privacy"]["clip"] = TARGET_CLIP
-    if can_prepare_start(plain):
-        values["privacy"] |= {"whiten": WHITENED_DIRECTIONS, "warm_start": WARM_STEPS * bool(rows.labels)}
-    elif not plain.adapter.start:
-        values["adapter"] = {"kind": "lora_fa"}
-    if "exchange" in defaults and plain.exchange.selection.name == "topk":
-        values["exchange"] = {"selection": {"name": "topk", "density": DENSITY * layers}}
-    off = ("memory", "curriculum", "reward", "selfplay")
-    return merged(Recipe, {key: value for key, value in defaults.items() if key not in off}, values)
-
-
-def choose_batch(
-    plan: PlanContext, build: Callable[..., Recipe], epochs: float | None, minutes: float | None
-) -> Values:
-    """Return the batch that gives `epochs`, or else the largest that fits the time. Larger ones dilute the noise."""
-    recipe = check_recipe(build())
-    key, units = "supervised" if getattr(recipe.learner, "supervised", 0) else "prompts", recipe.privacy.units
-    batch = min(
-        units, math.ceil((epochs or MAX_EPOCHS) * units / (recipe.rounds * max(1, recipe.learner.steps)))
-    )
-
-    def estimate(size: int) -> float:
-        durations = estimate_durations(
-            build({"learner": {key: size}}), plan.model, on_devices=plan.on_devices
-        )
-        return durations.estimate_total(recipe.rounds, 1)
-
-    if minutes or not epochs:
-        fitting = bisect_right(
-            range(1, batch + 1), 60 * PLANNED_SHARE * (minutes or DEFAULT_MINUTES), key=estimate
-        )
-        batch = max(fitting, 1 if minutes else min(batch, MIN_BATCH))
-    return {"learner": {key: batch}}
-
-
-def choose_noise(recipe: Recipe) -> Values:
-    """Return the least noise at which all steps fit the budget, and a learning rate that this noise allows."""
-    options, steps = recipe.privacy, recipe.rounds * recipe.learner.steps
-    spent = compute_plan_cost(recipe)
-    try:
-        noise = calibrate_noise(
-            options.epsilon - spent.epsilon, compute_rate(recipe), steps, options.delta - spent.delta
-        )
-    except ValueError as error:
-        raise LocalRecipeError(f"--epsilon: {error}") from None
-    # Adam's steps keep their length when they hold only noise, which would ruin the model.
-    rate = recipe.learner.learning_rate * min(1.0, get_batch(recipe) / noise / FULL_SIGNAL)
-    return {"privacy": {"noise": noise}, "learner": {"learning_rate": float(f"{rate:.2g}")}}
 
 
 def describe_privacy(recipe: Recipe, *, on_devices: bool) -> list[str]:

@@ -15,6 +15,8 @@ from symphony_fl.build.sources import Report, Values
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError
 from symphony_fl.config.rows import RowsOptions
+from symphony_fl.data.tables import DataError, read_table
+from symphony_fl.data.templates import parse_template
 from symphony_fl.learning.privacy.accounting import Cost, price_plan
 from symphony_fl.learning.skills import SkillError
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
@@ -38,6 +40,7 @@ def use_public_inputs(arguments: Arguments, report: Report) -> Iterator[tuple[Ar
     units = asked.privacy.units
     with TemporaryDirectory(prefix="symphony-plan-") as folder:
         try:
+            _check_inherited_columns(arguments, rows)
             skill = _build_reading_skill(arguments, asked)
             if rows.test:
                 report(f"planning on the public rows of {Path(rows.test).name}")
@@ -47,7 +50,7 @@ def use_public_inputs(arguments: Arguments, report: Report) -> Iterator[tuple[Ar
                 report("planning on made-up rows, from noisy counts of the protected ones")
                 inputs, survey = _invent_inputs(arguments, asked, skill, cost, Path(folder))
                 units = units or _divide_units(survey.units, arguments, asked)
-        except SkillError as error:
+        except (SkillError, DataError) as error:
             raise LocalRecipeError(str(error)) from None
         options = {key: value for key, value in arguments.options.items() if key not in _LOCATION}
         public = replace(
@@ -66,17 +69,32 @@ def use_public_inputs(arguments: Arguments, report: Report) -> Iterator[tuple[Ar
 def _choose_cost(arguments: Arguments, asked: Recipe) -> Cost:
     """Return the part of the budget for the plan's counts. Raises LocalRecipeError if the user's is too small."""
     options = asked.privacy
-    if not asked.tasks.rows[0].test:
-        share = SURVEY_SHARE
-    else:
-        share = 0.0 if options.units else COUNT_SHARE
+    has_test = bool(asked.tasks.rows[0].test)
+    share = COUNT_SHARE if has_test else SURVEY_SHARE  # the user's count may come from an earlier plan
     if "privacy.plan_epsilon" not in arguments.keys:
         return price_plan(float(f"{share * options.epsilon:.3g}"), options.delta)
-    if share and not options.plan_epsilon:
+    if not (options.plan_epsilon or (has_test and options.units)):
         raise LocalRecipeError(
             "privacy.plan_epsilon = 0: a plan that counts nothing needs --test and privacy.units"
         )
     return price_plan(options.plan_epsilon, options.delta)
+
+
+def _check_inherited_columns(arguments: Arguments, rows: RowsOptions) -> None:
+    """Raise DataError if only some rows have a column of the `--from` run, since the first would decide its use."""
+    if (earlier := arguments.earlier) is None:
+        return
+    names = set() if arguments.options.get("answer") else {earlier.answer}
+    if not (arguments.options.get("prompt") or arguments.options.get("template")):
+        names.update(parse_template(earlier.template).fields if earlier.template else [earlier.prompt])
+    table = read_table(rows.source or rows.files[0], split=rows.split, config=rows.config)
+    names.intersection_update(table.column_names)
+    for number, row in zip(table.numbers, table, strict=True):
+        if missing := names - row.keys():
+            raise DataError(
+                f"{table.source}, {table.locate(number)}: lacks the column {min(missing)!r} of --from; add it, or name "
+                "the columns with --prompt or --template, and --answer"
+            )
 
 
 def _build_reading_skill(arguments: Arguments, asked: Recipe) -> PromptAnswer:

@@ -12,6 +12,7 @@ from typing import Any
 
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.build.preflight import preflight
+from symphony_fl.build.sources import get_source
 from symphony_fl.config.bindings import Bindings
 from symphony_fl.config.cohorts import CohortModel
 from symphony_fl.config.learning import ModelOptions
@@ -159,7 +160,7 @@ def describe_task(recipe: Recipe) -> dict[str, str]:
         + ", and solutions of --public rows" * bool(recipe.cohorts.share)
         + ". Rows stay here, but updates can reveal their content",
     }
-    if rows.is_database:
+    if "cells" in get_source(rows).own_options:
         facts["cells"] = _CELLS[rows.cells]
     if (privacy := recipe.privacy).epsilon:
         facts["shared"] = (

@@ -12,7 +12,9 @@ from symphony_fl.training.plan import TrainRequest, plan_training, save_recipe
 @pytest.fixture
 def size(chat_model, write_tickets, monkeypatch):
     """Plan 24 supervised rows per agent and round, on a machine that needs a minute for a round and one to start."""
-    monkeypatch.setattr("symphony_fl.training.plan.estimate_durations", lambda *_, **__: Durations(60, 60, 0))
+    monkeypatch.setattr(
+        "symphony_fl.training.adjustments.length.estimate_durations", lambda *_, **__: Durations(60, 60, 0)
+    )
     test = write_tickets("test.csv", range(10**6, 10**6 + 9))
 
     def make(rows, *overrides, **length):

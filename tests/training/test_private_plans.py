@@ -128,7 +128,7 @@ def test_the_notation_of_options_comes_from_the_test_rows(plan, tmp_path):
 def test_a_plan_with_test_rows_and_a_count_opens_no_protected_file(chat_model, public, tmp_path):
     file = tmp_path / "rows.csv"
     file.write_bytes(b"PK\x03\x04 unreadable")
-    overrides = [*PRIVATE, "privacy.units=500"]
+    overrides = [*PRIVATE, "privacy.units=500", "privacy.plan_epsilon=0"]
     request = TrainRequest(
         [str(file)], chat_model, rows={"test": public}, overrides=overrides, on_devices=True
     )
@@ -175,7 +175,9 @@ def test_noisy_counts_find_the_task_of_a_plain_plan(plan, tmp_path, write_row):
 
 
 @pytest.mark.integration
-def test_a_small_file_without_test_rows_trains_and_serves_unscored(plan, public, tmp_path, capsys):
+def test_a_small_file_without_test_rows_trains_and_serves_unscored(
+    plan, chat_model, public, tmp_path, capsys
+):
     file = save_rows(tmp_path / "visits.csv", invent_visits(60, 5))
     recipe = plan(
         file, "privacy.epsilon=1", "privacy.unit=patient", "rounds=1", "agents=2", "privacy.whiten=0"
@@ -188,6 +190,12 @@ def test_a_small_file_without_test_rows_trains_and_serves_unscored(plan, public,
         assert main([*command, "--run", str(run)]) == 0, capsys.readouterr().err
     assert main(["eval", "--run", str(run)]) != 0 and "name DATA" in capsys.readouterr().err
     assert not any(MARK.encode() in file.read_bytes() for file in run.rglob("*") if file.is_file())
+
+    request = TrainRequest([file], chat_model, overrides=PRIVATE, start=str(run))
+    assert plan_training(request, print).tasks.rows[0].labels == LABELS
+    uneven = save_rows(tmp_path / "uneven.jsonl", [{"text": "odd"}, *invent_visits(9)])
+    with pytest.raises(sf.RecipeError, match="row 1: lacks the column 'label' of --from"):
+        plan_training(replace(request, data=[uneven]), print)
 
 
 @pytest.mark.parametrize("has_test", [True, False])

@@ -18,7 +18,9 @@ CENTRAL = (
 @pytest.fixture
 def assume_size(monkeypatch):
     """Plan for a model of this size, on a machine that needs two minutes for a round."""
-    monkeypatch.setattr("symphony_fl.training.plan.estimate_durations", lambda *_, **__: Durations(0, 120, 0))
+    monkeypatch.setattr(
+        "symphony_fl.training.adjustments.length.estimate_durations", lambda *_, **__: Durations(0, 120, 0)
+    )
     return lambda size: monkeypatch.setattr("symphony_fl.training.scaling.count_parameters", lambda _: size)
 
 
@@ -154,7 +156,7 @@ def test_the_example_reward_prefers_a_real_sentence():
 
 def test_a_long_round_does_not_count_as_missing_agents(plan, monkeypatch):
     monkeypatch.setattr(
-        "symphony_fl.training.plan.estimate_durations", lambda *_, **__: Durations(0, 4000, 0)
+        "symphony_fl.training.adjustments.length.estimate_durations", lambda *_, **__: Durations(0, 4000, 0)
     )
     assert plan(SENTENCES, rewards=REWARD).limits.round_timeout == 12000
     assert plan(SENTENCES, "limits.round_timeout=50", rewards=REWARD).limits.round_timeout == 50

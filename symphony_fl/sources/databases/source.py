@@ -35,18 +35,22 @@ from symphony_fl.sources.databases.skill import (
     choose_template,
 )
 from symphony_fl.sources.databases.snapshots import locate_database
+from symphony_fl.training.choices import ExplainedValues
+from symphony_fl.training.presets import select_parts
 
 if TYPE_CHECKING:
     from symphony_fl.learning.rl.grpo import TaskProposer
     from symphony_fl.training.duration import Costs
 
 QUERY_TOKENS = 96
-DENSITY = 0.25  # at the general 0.012, the noise of the exchange slows the learning of a language
 SLOW_PARAMETERS = 1e9  # from which a step saves time by sampling less
 CAPABLE_PARAMETERS = 3e9  # smaller models fail most attempts, so that attempts only double a step's cost
 _INHERITED = ("linking", "exclude", "reveal", "grammar", "candidates")
 _NEW_RUN = {"linking": "auto", "grammar": "composed", "candidates": 8}
-_ROW_OPTIONS = {"metric", "prompt", "answer", "template", "rewards", "documents", "split", "config", "kind"}
+# Another value of one of these options makes a folder of tables a dataset.
+_ROW_OPTIONS = RowsOptions(metric="sql").model_dump(
+    include={"metric", "prompt", "answer", "template", "rewards", "documents", "split", "config", "kind"}
+)
 _PARTITIONS = (("iid", ""), ("column", "table"), ("column", "shape"))
 
 
@@ -72,7 +76,9 @@ class Databases(Source):
 
     def detect(self, paths: Sequence[str], options: Values) -> bool:
         databases, metric = list(filter(is_database, paths)), options.get("metric", "sql")
-        if not options.keys() & _ROW_OPTIONS:
+        if all(
+            str(options.get(key, value)).lower() == str(value).lower() for key, value in _ROW_OPTIONS.items()
+        ):
             databases += filter(has_linked_sheets, paths)
         if (
             databases
@@ -104,18 +110,17 @@ class Databases(Source):
     def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
         from symphony_fl.training.scaling import count_parameters
 
-        values: Values = {"selfplay": "queries"}
+        parts = ["questions"]
         if general["learner"].get("supervised"):
-            # Scaled like the supervised loss, which would otherwise outweigh the policy gradient tenfold.
-            learner = {"normalization": "token", "scale_rewards": "group", "temperature": 0.7}
-            values["learner"] = learner | {"learning_rate": 4e-3, "supervised": 12, "warmup": 2}
-            if (size := count_parameters(plan.recipe)) >= CAPABLE_PARAMETERS:
-                values["learner"] |= {"supervise": "unsolved", "supervised": 6}
+            parts += ["targets", "sampling"]
+            size = count_parameters(plan.recipe)
+            if size >= CAPABLE_PARAMETERS:
+                parts.append("capable")
             elif size >= SLOW_PARAMETERS:
-                values["learner"] |= {"prompts": 1, "samples": 2}
+                parts.append("slow")
         if general["exchange"]["selection"]["name"] == "topk":
-            values["exchange"] = {"selection": {"name": "topk", "density": DENSITY}}
-        return values
+            parts.append("exchange")
+        return ExplainedValues(select_parts("sql", *parts))
 
     def list_constraints(self, rows: RowsOptions) -> Iterable[tuple[str, object, str]]:
         has_columns = rows.test or rows.questions or not (rows.source or rows.files)

@@ -16,6 +16,8 @@ from symphony_fl.config.rows import RowsOptions
 from symphony_fl.learning.tasks.replay import ReplaySampler
 from symphony_fl.sources.documents.corpus import holds_documents
 from symphony_fl.sources.documents.skill import TEMPLATE, DocumentSkill
+from symphony_fl.training.choices import ExplainedValues
+from symphony_fl.training.presets import select_parts
 
 if TYPE_CHECKING:
     from symphony_fl.learning.rl.grpo import GRPO, TaskProposer
@@ -52,17 +54,21 @@ class Documents(Source):
         return {"rows": [{"metric": "f1", "max_new_tokens": SPAN_TOKENS, "template": template} | plan.given]}
 
     def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
-        from symphony_fl.training.defaults import can_adapt, has_targets, uses_own_loop
+        from symphony_fl.training.facts import can_adapt, has_targets, uses_own_loop
 
-        selfplay, recipe = general.get("selfplay", {}), plan.recipe
-        if not selfplay and uses_own_loop(recipe) and can_adapt(recipe) and has_targets(general["tasks"]):
-            selfplay = {"name": "grounded", "passages": 0}  # only its warm start has a measured gain
-        is_warm = selfplay.get("name") == "grounded"  # large steps or cloze targets would undo the warm start
-        learner = {"temperature": 0.7, "learning_rate": 4e-4 if is_warm else 1e-3}
+        recipe = plan.recipe
+        can_start = uses_own_loop(recipe) and can_adapt(recipe) and has_targets(general["tasks"])
+        parts = ["cloze"]
+        writes = getattr(recipe.selfplay, "passages", 0) > 0
+        if can_start and ("selfplay" not in general or _restates_warm_start(plan)):
+            parts.append("start")
+            writes = False
+        is_warm = "start" in parts or recipe.selfplay.name == "grounded"
+        if is_warm:
+            parts.append("warm")
         if general["learner"].get("supervised"):
-            teaches = not is_warm or getattr(recipe.selfplay, "passages", 0) > 0
-            learner |= {"prompts": 1, "supervised": 4} if teaches else {"prompts": 2, "supervised": 0}
-        return {"selfplay": selfplay, "learner": learner}
+            parts.append("sampling" if is_warm and not writes else "targets")
+        return ExplainedValues(select_parts("documents", *parts))
 
     def describe(self, plan: PlanContext, recipe: Recipe) -> list[str]:
         return [f"documents  passages of up to {recipe.tasks.rows[0].passage_words} words, or one sentence"]
@@ -118,3 +124,11 @@ class Documents(Source):
 
 
 DOCUMENTS = Documents()
+
+
+def _restates_warm_start(plan: PlanContext) -> bool:
+    """Return whether the user's `selfplay` options all have their planned values.
+
+    The short form `selfplay=grounded` does not count: it is the released switch for written questions.
+    """
+    return plan.recipe.selfplay == GroundedOptions() and not plan.keys & {"selfplay", "selfplay.passages"}

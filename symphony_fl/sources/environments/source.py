@@ -23,6 +23,8 @@ from symphony_fl.learning.skills.base import SkillError
 from symphony_fl.learning.skills.datasets.row_sets import RowSet
 from symphony_fl.sources.environments.skill import EnvironmentSkill, list_kinds
 from symphony_fl.sources.environments.tasks import IDENTITY, MAX_KINDS
+from symphony_fl.training.choices import ExplainedValues
+from symphony_fl.training.presets import select_parts
 
 if TYPE_CHECKING:
     from symphony_fl.learning.selfplay.common_start import Teacher
@@ -33,8 +35,6 @@ GENERATED_TASKS = 10_000
 WARM_START_STEPS = 16
 TYPICAL_TOKENS = 55  # of an episode with two calls; also the decoding steps of a batch
 DISTINCT_TOKENS = 10  # that each further episode of a group adds, since equal ones are computed once
-DENSITY = 0.25
-REWARD_WEIGHT = 0.9  # the general 0.3 changes the share of a kind by only a few points
 _LIMITS = tuple(field.name for field in list_fields(Limits))
 
 
@@ -112,24 +112,17 @@ class Environments(Source):
         return {"rows": [values | plan.given]}
 
     def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
-        schedule = "constant" if plan.recipe.open_ended else "linear"
-        learner = {
-            "steps": 2,
-            "prompts": 4,
-            "learning_rate": 6e-4,
-            "temperature": 0.8,
-            "scale_rewards": "none",  # or the penalty alone, scaled up, would teach giving up
-            "objective": "likelihood",
-            "explore": 0 if plan.recipe.tasks.thinking else 3,  # a given call would skip the reasoning
-        }
-        learner |= {"supervised": 0, "kl": 0.0, "kl_correction": False, "kl_reference": "base"}
-        learner |= {"samples": 8, "normalization": "token", "truncation_penalty": 0.2, "schedule": schedule}
-        values: Values = {"learner": learner, "tasks": {"order": "random"}}
-        if plan.recipe.reward.name == "shared" and "reward.use" not in plan.keys:
-            values["reward"] = {"name": "shared", "weight": REWARD_WEIGHT}
+        parts = ["step", "loss", "penalty", "order"]
+        if not plan.recipe.tasks.thinking:  # a given call would skip the reasoning
+            parts.append("exploration")
+        if getattr(plan.recipe.reward, "use", "") == "curriculum":
+            parts.append("reward")
         if general["exchange"]["selection"]["name"] == "topk":
-            values["exchange"] = {"selection": {"name": "topk", "density": DENSITY}}
-        return values
+            parts.append("exchange")
+        choices = select_parts("tools", *parts)
+        if not plan.recipe.open_ended:
+            choices += select_parts("text", "decay")
+        return ExplainedValues(choices)
 
     def describe(self, plan: PlanContext, recipe: Recipe) -> list[str]:
         from symphony_fl.learning.prompts.tool_formats import choose_tool_format

@@ -150,9 +150,10 @@ def infer_row_options(
     """
     first, answered = profile.first, [example for example in profile.sample if example.answers]
     answers = [example.answers[0].strip() for example in answered]
-    metric = given.get("metric") or _choose_metric(first, answered)
+    inferred = _choose_metric(first, answered)
+    metric = given.get("metric") or inferred
     options: dict[str, Any] = {"metric": metric, "max_new_tokens": OPEN_ENDED_TOKENS}
-    labels = given.get("labels", _choose_labels(profile, metric, is_given="metric" in given))
+    labels = given.get("labels", _choose_labels(profile, metric, is_given=metric != inferred))
     if labels and given.get("levels") != "none":
         options["labels"] = labels
     if rewards := given.get("rewards"):
@@ -173,7 +174,7 @@ def infer_row_options(
         options["multiline"] = any("\n" in answer for answer in answers)
     if not first.conversational:
         template = given.get("template") or (
-            "" if "rewards" in given else _build_template(profile, metric, labels, chat)
+            "" if given.get("rewards") else _build_template(profile, metric, labels, chat)
         )
         options |= {"answer": first.answer_column, "template": template}
         return options | given | {"prompt": "" if template else first.prompt_column}
@@ -188,7 +189,7 @@ def _choose_metric(examples: Examples, answered: Sequence[Example]) -> str:
 
 
 def _choose_labels(profile: DataProfile, metric: str, *, is_given: bool) -> list[str]:
-    """Return the labels of a classification task, or none for any other task. `is_given`: the user set the metric."""
+    """Return the labels of a classification task, or else none. `is_given`: the metric is not inferred."""
     if profile.is_rendered or (metric == "exact" and is_given and profile.counts.spellings):
         return []  # a template cannot list them, or the user asked to tell the spellings apart
     if metric == "numeric" and len(profile.labels) <= MAX_LISTED_LABELS:  # class ids

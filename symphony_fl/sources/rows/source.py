@@ -19,13 +19,14 @@ from symphony_fl.learning.tasks.task_sampler import TaskSampler
 from symphony_fl.sources.documents.corpus import has_prose_files
 from symphony_fl.sources.rows import inheritance
 from symphony_fl.sources.rows.label_counts import LabelCounts
+from symphony_fl.training.choices import Choice, ExplainedValues
+from symphony_fl.training.presets import select_parts
 
 if TYPE_CHECKING:
     from symphony_fl.learning.rl.grpo import TaskProposer
     from symphony_fl.sources.rows.inference import DataProfile
     from symphony_fl.training.duration import Costs
 
-TARGET_RATE = 4e-3  # for labels and schemas: half of the best rate on SNIPS, since twice that diverges
 STRUCTURED_METRICS = ("json", "tool_calls", "set")
 
 
@@ -74,25 +75,19 @@ class Rows(Source):
         return tasks | _choose_tool_format(plan, options, thinks)
 
     def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
-        from symphony_fl.sources.rows.inference import MAX_LISTED_LABELS
-
-        rows, profile = general["tasks"]["rows"][0], plan.profile
+        rows = general["tasks"]["rows"][0]
+        profile = plan.profile
         votes = rows.get("unlabelled") or (rows.get("labels") and profile.unanswered >= profile.answered)
-        values: Values = {"selfplay": {"name": "votes", "warmup": 0}} if votes else {}
-        if not general["learner"].get("supervised"):
-            return values
-        if rows.get("labels"):
-            is_uneven = plan.on_devices or rows.get("files") or rows["partition"] in ("dirichlet", "column")
-            values["learner"] = {"learning_rate": TARGET_RATE, "adjust_logits": bool(is_uneven)}
-            if len(rows["labels"]) > MAX_LISTED_LABELS and not (votes or general.get("selfplay")):
-                # The prompt omits these labels, so GRPO rarely samples the right one.
-                targets = 2 * general["learner"]["supervised"]
-                values["learner"] |= {"prompts": 1, "samples": 2, "supervised": targets}
-        elif rows["metric"] in STRUCTURED_METRICS and not profile.has_reasoning:  # targets teach a schema
-            values["learner"] = {"learning_rate": TARGET_RATE, "prompts": 1, "supervised": 8}
+        choices = select_parts("labels", "votes") if votes else []
+        targets = general["learner"].get("supervised", 0)
+        if targets and rows.get("labels"):
+            proposes = bool(votes) or plan.recipe.selfplay.name != "none"
+            choices += _choose_label_defaults(plan, rows, targets, proposes=proposes)
+        elif targets and rows["metric"] in STRUCTURED_METRICS and not profile.has_reasoning:
+            choices += select_parts("json", "schema")
             if rows["metric"] == "json":
-                values["learner"] |= {"samples": 2, "supervised": 16}
-        return values
+                choices += select_parts("json", "fields")
+        return ExplainedValues(choices)
 
     def describe(self, plan: PlanContext, recipe: Recipe) -> list[str]:
         from symphony_fl.sources.rows.inference import describe_data
@@ -161,6 +156,19 @@ class Rows(Source):
 
 
 ROWS = Rows()
+
+
+def _choose_label_defaults(plan: PlanContext, rows: Values, targets: int, *, proposes: bool) -> list[Choice]:
+    """Return the parts of the preset for labels, given the general number of `targets` in a step."""
+    from symphony_fl.sources.rows.inference import MAX_LISTED_LABELS
+
+    choices = select_parts("labels", "targets")
+    if plan.on_devices or rows.get("files") or rows["partition"] in ("dirichlet", "column"):
+        choices += select_parts("labels", "uneven")
+    if len(rows["labels"]) > MAX_LISTED_LABELS and not proposes:
+        choices += select_parts("labels", "many")
+        choices.append(choices[-1]._replace(key="learner.supervised", value=2 * targets))
+    return choices
 
 
 def _choose_tool_format(plan: PlanContext, options: Values, thinks: bool) -> Values:

@@ -1,0 +1,11 @@
+"""The steps of a plan. Each takes the `Facts` and the `Draft` so far, and yields choices. In their order:
+
+task.py         the inferred task, its general presets and its source's
+validation.py   validation rows and early stopping
+exchange.py     the gossip rule and its density
+sampling.py     the order of the rows, the curriculum and the shared reward
+scale.py        the model's size
+noise.py        a private run's settings, batch and noise
+hardware.py     precision, and the batch on an accelerator
+length.py       rounds, intervals and time limits
+"""

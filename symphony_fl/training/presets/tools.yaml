@@ -1,0 +1,51 @@
+step:
+  when: Environments and tools
+  values:
+    learner.steps: 2
+    learner.prompts: 4
+    learner.samples: 8
+    learner.supervised: 0
+    learner.learning_rate: 0.0006
+    learner.temperature: 0.8
+  reason: Episodes have no targets, and a large group is likelier to hold a success.
+
+loss:
+  when: Environments and tools
+  values:
+    learner.objective: likelihood
+    learner.normalization: token
+    learner.kl: 0.0
+    learner.kl_correction: false
+    learner.kl_reference: base
+  reason: Rarely solved tasks weigh more, and the model must move far from its start.
+
+penalty:
+  when: Environments and tools
+  values:
+    learner.truncation_penalty: 0.2
+    learner.scale_rewards: none
+  reason: The penalty alone, scaled up, would teach giving up.
+
+order:
+  when: Environments and tools
+  values:
+    tasks.order: random
+  reason: The curriculum draws the kinds of task.
+
+exploration:
+  when: Environments and tools, without reasoning
+  values:
+    learner.explore: 3
+  reason: GRPO cannot learn a call that is never sampled.
+
+reward:
+  when: Environments and tools, with a shared curriculum
+  values:
+    reward.weight: 0.9
+  reason: The general weight changes a kind's share by only a few points.
+
+exchange:
+  when: Environments and tools, with `topk`
+  values:
+    exchange.selection.density: 0.25
+  reason: The noise of a sparser exchange slows the learning of calls.
