@@ -185,7 +185,8 @@ class Agent(BaseAgent):
             self.commit()
             return
         self.home.keep_mail(unsaved)
-        self._unsaved_messages, self._has_journal = None, True
+        self._unsaved_messages = None
+        self._has_journal = True
 
     def _replay_journal(self) -> None:
         """Merge the messages journaled since the last commit, and note any repaired corruption of the journal."""
@@ -234,7 +235,10 @@ class Agent(BaseAgent):
         self.state.arrays = earlier.arrays
         self._roll_back(earlier)
         self.state.adapter = self.exchange.start(self.state.adapter)
-        self.shared, self.earned, self.level_scores, self._attempts = (), {}, {}, ()
+        self.shared = ()
+        self.earned = {}
+        self.level_scores = {}
+        self._attempts = ()
         take_reward_metrics(self.recipe.tasks.skills)
 
     def seal_round(self, round: int, averaged: dict[str, float]) -> Report:
@@ -304,7 +308,9 @@ class Agent(BaseAgent):
         retained = {name: array for name, array in self.state.arrays.items() if not name.startswith(prefixes)}
         restored = {name: array for name, array in state.arrays.items() if name.startswith(prefixes)}
         self.state.arrays = retained | restored
-        self.state.adapter, self.state.last_seen, self.state.held = state.adapter, state.last_seen, state.held
+        self.state.adapter = state.adapter
+        self.state.last_seen = state.last_seen
+        self.state.held = state.held
         self.exchange.restore(self.state.arrays)
 
     def _learn(self, round: int, steps: int, scale: float) -> dict[str, float]:
@@ -367,7 +373,8 @@ class Agent(BaseAgent):
             and (cell := (attempt.task.skill, attempt.task.difficulty)) in names
         )
         self.metrics |= take_reward_metrics(self.recipe.tasks.skills)
-        self.shared, self._attempts = report.shared, report.attempts
+        self.shared = report.shared
+        self._attempts = report.attempts
         options = self.recipe.learner
         return {
             "num-examples": float(steps * options.prompts * options.samples),
@@ -431,6 +438,7 @@ class Agent(BaseAgent):
         """
         self.gather()
         super().commit()
-        self._unsaved_messages, self._has_journal = None, False
+        self._unsaved_messages = None
+        self._has_journal = False
         for layer in self._layers:
             layer.record_commit()

@@ -90,7 +90,8 @@ class AgentLedger:
         neighbour.
         """
         gossip = self._create_gossip(state)
-        rest, last = {}, {}
+        rest = {}
+        last = {}
         for label, data in mail.items():
             sender = state.roster.get(handed_over_by(label))
             if not is_ledger_message(data):
@@ -136,7 +137,8 @@ class AgentLedger:
         )
         state.arrays[RECORD] = np.frombuffer(encode(record), np.uint8)
         state.arrays[PLACE] = np.array([self._ledger.history(self._ledger.log).size])
-        gossip, messages = self._create_gossip(state), {}
+        gossip = self._create_gossip(state)
+        messages = {}
         for neighbour in neighbours:
             if str(neighbour) in state.roster:
                 message = gossip.message_for(state.roster[str(neighbour)], time.time())
@@ -156,7 +158,8 @@ class AgentLedger:
         figures : "accuracy/<skill>", mean reward on the run's held-out tasks.
         solved : a 1 or a 0 for each held-out task.
         """
-        size, adapter = self._ledger.history(self._ledger.log).size, digest(state.adapter)
+        size = self._ledger.history(self._ledger.log).size
+        adapter = digest(state.adapter)
         for last in map(decode, self._ledger.records(self._ledger.log, size - 1)):
             if isinstance(last, CapabilityRecord) and adapter in last.statement:
                 return
@@ -195,7 +198,8 @@ class AgentLedger:
         """
         digest = hashlib.sha256(nonce).digest()[:DIGEST_BYTES]
         outcome = Measurement("resources", "challenges", float(passed), 1, digest)
-        base, now = self._exchange.session.base, int(time.time())
+        base = self._exchange.session.base
+        now = int(time.time())
         statement = seal_endorsement(self._exchange.key, did, base, now, outcome)
         self._ledger.append([encode(EndorsementRecord(statement))])
 

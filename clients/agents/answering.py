@@ -65,7 +65,8 @@ class RequestAnswering:
 
         Return None if the capabilities are missing or expired.
         """
-        now, capabilities = time.time(), self.capabilities
+        now = time.time()
+        capabilities = self.capabilities
         if capabilities is None or capabilities.expires <= now:
             return None
         return seal_lease(self._agent.key, now, capabilities.data, addresses, self.load)
@@ -103,7 +104,8 @@ class RequestAnswering:
         Return the answers' payloads, None for expired or malformed tasks, and the adapter's digest. Also updates the
         estimate of the seconds per answer.
         """
-        start, agent = time.perf_counter(), self._agent
+        start = time.perf_counter()
+        agent = self._agent
         orders = {}
         for index, (payload, deadline, report) in enumerate(tasks):
             try:

@@ -25,7 +25,8 @@ def audit_adapter(policy: Policy, recipe: Recipe) -> dict[str, float]:
         for index in skill.own_rows.tolist():
             if decoy := source.decoys.get(numbers[index]):
                 tasks += [task := skill.get_task(index), replace(task, answer=decoy)]
-    settings, forward = grpo_settings(recipe), policy.forward(train=False)
+    settings = grpo_settings(recipe)
+    forward = policy.forward(train=False)
     rows = encode_targets(
         policy.base, settings, tasks, [settings.form.prompt(policy.base, one) for one in tasks]
     )

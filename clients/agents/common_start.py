@@ -63,7 +63,8 @@ def take_start(agent: Agent, data: bytes, roster: dict[int, str]) -> np.ndarray:
     others = [did for did in agent.state.roster.values() if did != agent.did]
     start = open_start(data, _build_signing_context(agent), agent.initial.size, others)
     untrained = agent.policy.initial(agent.recipe.seed)
-    distance, limit = _distance(start, untrained), FARTHEST * _distance(agent.initial, untrained)
+    distance = _distance(start, untrained)
+    limit = FARTHEST * _distance(agent.initial, untrained)
     if distance > limit and not agent.lacks_start:
         raise AgentError(
             f"a neighbour's initial adapter is at distance {distance:.3g} from the untrained adapter; "

@@ -18,7 +18,8 @@ from symphony_fl.learning.saved_adapter import CONFIG, load_adapter
 from symphony_fl.storage.best_adapter import LAST_ADAPTER
 from symphony_fl.storage.folders import write_atomically
 
-GAIN, TAKER = "gain.safetensors", "gain-taken-by"
+GAIN = "gain.safetensors"
+TAKER = "gain-taken-by"
 SPENT = "idle/spent"  # the state's array with the name of the last result that entered an update, uint8
 
 

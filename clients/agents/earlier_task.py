@@ -36,10 +36,12 @@ def evaluate_earlier_task(policy: Policy, recipe: Recipe, round: int, shared: Pa
         is_private = recipe.privacy.epsilon or earlier.privacy.epsilon
         if is_private and not all(rows.test for rows in earlier.tasks.rows):
             raise SkillError("it has no test rows, and its training rows may be protected")
-        tasks, asking = held_out_tasks(earlier), earlier
+        tasks = held_out_tasks(earlier)
+        asking = earlier
         tasks = random.Random(0).sample(tasks, min(len(tasks), MAX_ROWS))
         if round and _extends_labels(recipe, earlier):
-            tasks, asking = [_reframe(task, earlier, recipe) for task in tasks], recipe
+            tasks = [_reframe(task, earlier, recipe) for task in tasks]
+            asking = recipe
         folder = shared / "earlier"  # equal tasks may have another metric
         folder.mkdir(exist_ok=True, mode=0o700)
         answers = answer_tasks(policy, asking, tasks, asking.learner.max_new_tokens, folder)

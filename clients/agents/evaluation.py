@@ -98,8 +98,11 @@ def held_out_accuracies(policy: Policy, recipe: Recipe, number: int) -> tuple[di
 
 def _summarize_answers(answers: Answers, recipe: Recipe, number: int) -> tuple[dict[str, float], str]:
     """Return the metrics that `held_out_accuracies` lists for agent `number`, and a 1 or a 0 per task."""
-    tasks, scores, answered = answers.tasks, answers.scores, sorted(answers.by_index.items())
-    accuracies, own_skills = mean_by_skill(tasks, scores), recipe.skills_of(number)
+    tasks = answers.tasks
+    scores = answers.scores
+    answered = sorted(answers.by_index.items())
+    accuracies = mean_by_skill(tasks, scores)
+    own_skills = recipe.skills_of(number)
     metrics = {f"accuracy/{skill}": value for skill, value in accuracies.items()}
     metrics |= {f"unanswered/{reason}": float(count) for reason, count in answers.skips.items() if count}
     metrics["accuracy/mean"] = sum(accuracies.values()) / len(accuracies)

@@ -133,7 +133,8 @@ def answer_tasks(
     """
     count = max(1, min(MAX_PARTS, len(tasks) // MIN_PART)) if shared and recipe.tasks.rows else 1
     by_length = sorted(range(len(tasks)), key=lambda index: -len(tasks[index].prompt))
-    form, base = task_form(recipe), policy.base
+    form = task_form(recipe)
+    base = policy.base
 
     def answer_part(part: int) -> dict[str, Any]:
         indices = sorted(by_length[part * len(tasks) // count : (part + 1) * len(tasks) // count])

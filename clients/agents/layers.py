@@ -82,7 +82,8 @@ class TaskLayer(Layer):
 
     def open(self, mail: Messages, newest: int) -> Messages:
         """Queue the tasks that neighbours sent, and return the other messages. `newest` bounds the senders' rounds."""
-        agent, (envelopes, task_messages) = self.agent, sort_mail(mail)
+        agent = self.agent
+        envelopes, task_messages = sort_mail(mail)
         if task_messages:
             with agent.timed("letters"):
                 senders = self.exchange.heeded(agent.state)

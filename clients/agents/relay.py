@@ -36,11 +36,13 @@ def answer_sum(agent: BaseAgent, content: RecordDict) -> RecordDict:
         or agent.recipe.autonomous
     ):
         raise MessageError(f"{SUM}: the server does not route sums in this run")
-    round, is_result = config_value(content, ROUND, int), config_value(content, IS_RESULT, bool)
+    round = config_value(content, ROUND, int)
+    is_result = config_value(content, IS_RESULT, bool)
     if round not in agent.state.outbox:
         raise MessageError(f"{SUM}: the agent has no update for round {round}")
     agent.admit(unpack_roster(content), unpack_rotations(content), round)
-    outbox, inputs = agent.state.outbox[round], unpack_envelopes(content, MAIL).values()
+    outbox = agent.state.outbox[round]
+    inputs = unpack_envelopes(content, MAIL).values()
     data, counts = agent.exchange.combine(agent.state, round, inputs, is_result=is_result)
     if is_result and data is not None:
         data = outbox.setdefault(RESULT, data)

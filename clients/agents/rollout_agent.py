@@ -69,7 +69,8 @@ class RolloutAgent(BaseAgent):
 
     def _build_session(self, run: str) -> Session:
         """Build the wire settings of the weight broadcast, bound to the run's name, recipe and base model."""
-        recipe, layout = self.recipe, self.policy.layout
+        recipe = self.recipe
+        layout = self.policy.layout
         return Session(
             run=hashlib.sha256(f"{run}\0{recipe.identity}".encode()).digest()[:16],
             base=self.policy.base.digest,
@@ -81,7 +82,8 @@ class RolloutAgent(BaseAgent):
 
     def _build_rollout_form(self) -> Form:
         """Build the limits of a rollout message: vocabulary, end tokens, completion length and rows per part."""
-        options, parts = self.recipe.learner, self.recipe.centralized.parts
+        options = self.recipe.learner
+        parts = self.recipe.centralized.parts
         return Form(
             run=self.session.run,
             vocabulary=self.policy.base.vocabulary,

@@ -52,12 +52,16 @@ class SolutionSharing(TaskSharing):
     def __init__(self, agent: BaseAgent, exchange: Exchange, reward: SharedReward) -> None:
         super().__init__(agent.key, exchange.session.run, agent.recipe)
         self.most = agent.recipe.cohorts.share
-        self._agent, self._exchange, self._reward = agent, exchange, reward
+        self._agent = agent
+        self._exchange = exchange
+        self._reward = reward
         self._levels = name_reward_cells(agent.recipe)
 
     def seal_solutions(self, round: int, attempts: Sequence[Attempt]) -> dict[str, bytes]:
         """Return {label: signed message} with the best attempts at levels where another cohort's neighbour lags."""
-        topology, cohort, own = self._exchange.topology, self._exchange.cohort, self._agent.number
+        topology = self._exchange.topology
+        cohort = self._exchange.cohort
+        own = self._agent.number
         assert topology is not None and cohort is not None  # ensured by check_cohorts
         known = set(map(int, self._agent.state.roster)).intersection(topology.neighbours(own, round))
         if not (peers := sorted(known - cohort.members)):

@@ -106,7 +106,8 @@ class Trainer(RolloutAgent):
         seed = int(np.random.SeedSequence([self.recipe.seed, _STREAM, round]).generate_state(1)[0])
         with self.timed("learn"):
             report = self.learner.learn(parts, policy_digests, seed, meter)
-        before, self.state.adapter = self.state.adapter, self.policy.get()
+        before = self.state.adapter
+        self.state.adapter = self.policy.get()
         self.metrics |= self.trace.learnt(round, self.state.adapter - before)
         if parts:
             self.record(report)
@@ -176,7 +177,8 @@ class Trainer(RolloutAgent):
 
     def _build_prompts(self, step: int, part: int) -> list[Prompt]:
         """Return the prompt of each completion in a part."""
-        form, base = self.learner.settings.form, self.policy.base
+        form = self.learner.settings.form
+        base = self.policy.base
         prompts = [form.prompt(base, task) for task in self.part(step, part)]
         return [prompt for prompt in prompts for _ in range(self.recipe.learner.samples)]
 
@@ -185,7 +187,8 @@ class Trainer(RolloutAgent):
 
         Rejections and staleness go to the metrics. The policy is left with the last weights checked.
         """
-        verified, max_logprob_error = [], 0.0
+        verified = []
+        max_logprob_error = 0.0
         for _, rollouts in sorted(self.rollouts.items()):
             try:
                 sampled, logprob_error = self._recompute_logprobs(step, rollouts)
@@ -202,7 +205,8 @@ class Trainer(RolloutAgent):
             self.metrics["rollouts/refused"] = 1 - len(verified) / self.offered
         if self.recipe.agents > 1:
             self.metrics["rollouts/missing"] = 1 - len(verified) / self.recipe.centralized.parts
-        self.rollouts, self.offered = {}, 0
+        self.rollouts = {}
+        self.offered = 0
         return verified
 
     def _recompute_logprobs(self, step: int, rollouts: Rollouts) -> tuple[Sampled, float]:
@@ -212,7 +216,8 @@ class Trainer(RolloutAgent):
         ------
         WrongLogprobs, NotSampled
         """
-        tasks, prompts = self.part(step, rollouts.part), self._build_prompts(step, rollouts.part)
+        tasks = self.part(step, rollouts.part)
+        prompts = self._build_prompts(step, rollouts.part)
         rollout = rebuilt(self.policy.base, prompts, rollouts.lengths, rollouts.ids, rollouts.logprobs)
         self.policy.set(self.versions[rollouts.version])
         settings = self.learner.settings
@@ -252,7 +257,8 @@ class Trainer(RolloutAgent):
 
         Expired versions are dropped. Empty if no later rollouts could use the weights.
         """
-        options, agents = self.recipe.centralized, self.recipe.agents
+        options = self.recipe.centralized
+        agents = self.recipe.agents
         if agents == 1 or step + options.lag >= self.recipe.rounds:
             return {}
         sent = self.publisher.publish(self.state.adapter, step)

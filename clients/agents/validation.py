@@ -53,7 +53,8 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
     if answers.loss is not None:
         metrics["loss"] = answers.loss
     criterion = -metrics.get("loss", math.inf) if is_supervised else metrics.get("reward", -math.inf)
-    best, rows = read_best_adapter(folder), hash_tasks(tasks)
+    best = read_best_adapter(folder)
+    rows = hash_tasks(tasks)
     is_control = all(task.origin == CONTROL for task in tasks)
     if is_control and best is not None and best.rows == rows:  # the start's criterion stays the bar
         criterion = min(criterion + CONTROL_TOLERANCE, best.criterion)
@@ -88,5 +89,6 @@ def is_due_before(recipe: Recipe, round: int) -> bool:
 
     The previous round's updates arrive with this round's message, so this needs no message of its own.
     """
-    tasks, previous = recipe.tasks, round - 1
+    tasks = recipe.tasks
+    previous = round - 1
     return bool(tasks.validation and previous % tasks.validate_every == 0 and previous % tasks.evaluate_every)

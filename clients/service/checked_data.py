@@ -46,7 +46,8 @@ class CheckedData:
     """
 
     def __init__(self, device: Path, bindings: Bindings) -> None:
-        self._folder, self._bindings = device / FOLDER, bindings
+        self._folder = device / FOLDER
+        self._bindings = bindings
         self._run = ""
         self._copies: dict[Key, Path] = {}
         self._checked: dict[Key, str] = {}  # the version of each file that was last examined
@@ -57,12 +58,16 @@ class CheckedData:
         """Point this process's data bindings at the run's validated copies, or the owner's files where it has none."""
         if run == self._run or not self._list_files():
             return
-        self._run, self._copies, self._checked, self.invalid = run, {}, {}, set()
+        self._run = run
+        self._copies = {}
+        self._checked = {}
+        self.invalid = set()
         for key, file in self._list_files().items():
             if (marker := self._locate(key, file) / _CURRENT).is_file():
                 copy = marker.with_name(marker.read_text()) / file.name
                 if copy.is_file():
-                    self._copies[key], self._checked[key] = copy, copy.parent.name
+                    self._copies[key] = copy
+                    self._checked[key] = copy.parent.name
         self._bind(self._copies)
 
     def refresh(self, recipe: Recipe) -> None:

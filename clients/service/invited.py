@@ -105,7 +105,8 @@ def found_run(service: Service, body: bytes) -> bytes:
             f"adapter.start = {agent.recipe.adapter.start!r}: this device has no adapter of that run"
         )
     if "manifest" in request:
-        manifest, operator = bytes.fromhex(request["manifest"]), request["operator"]
+        manifest = bytes.fromhex(request["manifest"])
+        operator = request["operator"]
         open_manifest(manifest, agent.exchange.session.run, operator)
         service.launch(Assignment(operator=operator, deadline=request["deadline"], manifest=manifest))
     elif request.get("evaluate"):

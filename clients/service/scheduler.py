@@ -64,7 +64,9 @@ class Scheduler:
         clock: Callable[[], float] = time.monotonic,
         wakeup: threading.Event | None = None,
     ) -> None:
-        self._device, self._allowed, self._clock = device, allowed, clock
+        self._device = device
+        self._allowed = allowed
+        self._clock = clock
         self._wakeup = wakeup or threading.Event()
         self.service = Service(
             number,
@@ -137,7 +139,8 @@ class Scheduler:
 
     def describe(self) -> dict[str, Any]:
         """Return the current activity and settings. `busy_seconds`, which the watchdog reads, excludes rests."""
-        busy, autonomous = self._busy, self.service.autonomous
+        busy = self._busy
+        autonomous = self.service.autonomous
         control, problem = self._read_control()
         return {
             "busy": "" if busy is None else busy[0],
@@ -201,7 +204,8 @@ class Scheduler:
                 self._busy = "paused" if control.paused else "resting", self._clock()
                 self._wakeup.wait(IDLE_SECONDS if control.paused else min(rest, IDLE_SECONDS))
         finally:
-            self._step_start, self._step_work = self._clock(), 0.0
+            self._step_start = self._clock()
+            self._step_work = 0.0
             self._busy = activity, self._step_start - busy_seconds
 
     def _must_preempt(self, activity: str, control: Control) -> bool:
@@ -318,8 +322,10 @@ class Scheduler:
 
         Flower does not announce a run's end. Its last message is the evaluation after the last round.
         """
-        service, (kind, received) = self.service, self._last_message
-        agent, is_over = service.agent, self._clock() - received >= QUIET_SECONDS
+        service = self.service
+        kind, received = self._last_message
+        agent = service.agent
+        is_over = self._clock() - received >= QUIET_SECONDS
         if service.autonomous is not None or read_active_run(self._device):
             is_over = service.autonomous is not None and service.autonomous.loop.phase == "finished"
             if not is_over:
@@ -345,7 +351,8 @@ class Scheduler:
         That needs `RELEASE_SECONDS` without a message, or `QUIET_SECONDS` for a run that stopped early and so just fell
         silent. An open autonomous run always retains its model.
         """
-        service, (kind, received) = self.service, self._last_message
+        service = self.service
+        kind, received = self._last_message
         idle = self._clock() - received
         if idle < RELEASE_SECONDS or self.society is not None or service.autonomous is not None:
             return False

@@ -64,7 +64,8 @@ class SelfPlay:
     """
 
     def __init__(self, source: Home, number: int, allowed: Allowed) -> None:
-        self._source, self._number = source, number
+        self._source = source
+        self._number = number
         self._founding = source.founding()
         recipe = restore_cohort(recipe_from_json(self._founding["recipe_json"]), source.folder)
         allowed.check(recipe)
@@ -105,7 +106,8 @@ class SelfPlay:
         """Return the progress for `symphony status`."""
         if self._agent is None or not self._evaluations:
             return {}
-        first, latest = self._evaluations[0], self._evaluations[-1]
+        first = self._evaluations[0]
+        latest = self._evaluations[-1]
         return {
             "self_play_rounds": self._agent.state.round - first["round"],
             "self_play_accuracy": f"{first['accuracy']:.1%} -> {latest['accuracy']:.1%}",
@@ -122,7 +124,8 @@ class SelfPlay:
 
         The oldest such directories beyond `MAX_RESULTS` are deleted. The device's lock covers them.
         """
-        source, run = self._source, self._founding["run"]
+        source = self._source
+        run = self._founding["run"]
         adapter = load_adapter(source.folder / "adapter", recipe_policy(self.recipe, self._number).layout)
         self._start = adapter
         results = made(source.identity / SELF_PLAY)

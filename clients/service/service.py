@@ -197,7 +197,8 @@ class Service:
 
     def close(self) -> None:
         """Close the agent, its autonomous loop and its peer delivery, and unlock its state directory."""
-        agent, peer_to_peer = self.agent, self.peer_to_peer
+        agent = self.agent
+        peer_to_peer = self.peer_to_peer
         autonomous = self.autonomous
         self.agent = self.peer_to_peer = self.autonomous = None
         if autonomous is not None:
@@ -270,7 +271,8 @@ class Service:
         A new directory is deleted if a check or the block fails. An open agent is closed if the recipe resumes its run
         with new settings.
         """
-        recipe, home = greeting.recipe, self.home_of(greeting.run)
+        recipe = greeting.recipe
+        home = self.home_of(greeting.run)
         home.check(recipe)
         if self.agent is not None and self.run == greeting.run:
             if recipe != self.agent.recipe and recipe.can_resume(self.agent.recipe):
@@ -454,7 +456,9 @@ class Service:
         if ARRAYS in content:
             agent.adopt(unpack_adapter(content.array_records[ARRAYS]))
             return []
-        roster, mail, rotations = unpack_roster(content), mail_of(agent, content), unpack_rotations(content)
+        roster = unpack_roster(content)
+        mail = mail_of(agent, content)
+        rotations = unpack_rotations(content)
         if not isinstance(agent, Agent):
             agent.merge(mail, roster, rotations, keep=keep)
             return []
@@ -480,7 +484,8 @@ class Service:
         RecipeError
             The state directory belongs to another run or recipe.
         """
-        run, digest = config_value(content, "run", str), config_value(content, "digest", str)
+        run = config_value(content, "run", str)
+        digest = config_value(content, "digest", str)
         if self.agent is not None and self.run != run:
             self.close()
         agent = self.agent or self._open(run)
@@ -519,7 +524,8 @@ class Service:
                 assert isinstance(self.agent, Agent)  # ensured by check_recipe
                 endpoint = self.open_endpoint(home.key(), recipe.exchange.relay)
                 self.peer_to_peer = PeerToPeer(self.agent, endpoint, self._take)
-            self.run, self.fetched = founding["run"], 0
+            self.run = founding["run"]
+            self.fetched = 0
             if recipe.autonomous and (assignment := read_assignment(home.folder)) is not None:
                 self.launch(assignment)
             elif self.lasting:

@@ -65,7 +65,8 @@ def check_asynchronous(recipe: Recipe, topology: Topology) -> None:
     check_hardware(recipe)
     if not recipe.asynchronous:
         return
-    exchange, options = recipe.exchange, recipe.async_gossip
+    exchange = recipe.exchange
+    options = recipe.async_gossip
     rule = exchange.rule
     if rule.name not in RULES:
         _reject("exchange.rule", rule.name, f"one of {', '.join(RULES)}")

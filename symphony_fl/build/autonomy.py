@@ -30,7 +30,8 @@ def check_autonomous(recipe: Recipe) -> None:
     check_allowed_values(recipe, _ALLOWED, "strategy 'autonomous'")
     if not recipe.strategy.open_ended:
         return
-    learner, selection = recipe.learner, recipe.exchange.selection
+    learner = recipe.learner
+    selection = recipe.exchange.selection
     for field, linear in (
         ("learner.schedule", isinstance(learner, GRPOOptions) and learner.schedule == "linear"),
         (

@@ -77,9 +77,11 @@ def depth(agents: int, fanout: int) -> int:
     """Return the number of steps that weights need to reach the furthest worker: one per edge of the tree."""
     if not fanout:
         return 1
-    edges, agent = 0, agents - 1
+    edges = 0
+    agent = agents - 1
     while agent > TRAINER:
-        agent, edges = (agent - 1) // fanout, edges + 1
+        agent = (agent - 1) // fanout
+        edges = edges + 1
     return edges
 
 

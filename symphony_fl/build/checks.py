@@ -178,7 +178,8 @@ def _check_graph(recipe: Recipe, topology: Topology) -> None:
     miss updates sent to others, and forwarding trees last only one round. A cyclic selection must not rotate
     in step with the partners.
     """
-    rule, selection = recipe_rule(recipe, size=1, agent=0), recipe.exchange.selection
+    rule = recipe_rule(recipe, size=1, agent=0)
+    selection = recipe.exchange.selection
     if not recipe.gossips or topology.period == 1:
         return
     if (
@@ -197,7 +198,8 @@ def _check_graph(recipe: Recipe, topology: Topology) -> None:
 
 def _check_adversary(recipe: Recipe) -> None:
     """Check that the Byzantine agents exist, have an attack, and have neighbours to attack."""
-    byzantine, attack = recipe.adversary.agents, recipe.adversary.attack
+    byzantine = recipe.adversary.agents
+    attack = recipe.adversary.attack
     for agent in byzantine:
         if not 0 <= agent < recipe.agents:
             raise RecipeError(f"adversary.agents = {agent}: must be 0 to {recipe.agents - 1}")
@@ -308,7 +310,8 @@ def _check_adapter(recipe: Recipe, local: bool) -> None:
 
 def _check_defence(recipe: Recipe) -> None:
     """Reject options of `exchange.robust` that the merge rule ignores, and rule options that the defence replaces."""
-    rule, robust = recipe.exchange.rule, recipe.exchange.robust
+    rule = recipe.exchange.rule
+    robust = recipe.exchange.robust
     epidemic = isinstance(rule, EpidemicOptions)
     if isinstance(robust, ClipOptions) and not epidemic and robust.agreement != ClipOptions().agreement:
         raise RecipeError(
@@ -331,7 +334,8 @@ def _check_defence(recipe: Recipe) -> None:
 
 def _check_guests(recipe: Recipe) -> None:
     """Check the options of late joiners, and that the run has one shared adapter state that they can load."""
-    most, after = recipe.guests.most, recipe.guests.after
+    most = recipe.guests.most
+    after = recipe.guests.after
     if not most:
         if after:
             raise RecipeError(f"guests.after = {after}: has no effect unless guests.most is above 0")
@@ -364,7 +368,8 @@ def _check_ranks(recipe: Recipe) -> None:
         raise RecipeError(
             f"adapter.ranks = {ranks}: must be 1 to 1024, at most one for each of {recipe.agents} agents"
         )
-    rule, robust = recipe.exchange.rule, recipe.exchange.robust
+    rule = recipe.exchange.rule
+    robust = recipe.exchange.robust
     forwards = isinstance(rule, EpidemicOptions) and rule.combine == "agents"
     if not recipe.gossips or not forwards or not isinstance(robust, NoDefenceOptions):
         raise RecipeError(

@@ -170,13 +170,16 @@ def install_sources(recipe: Recipe, agent: int | None = None) -> None:
 
 def recipe_topology(recipe: Recipe, size: int = 0) -> Topology:
     """Return the run's topology, with slots for late joiners up to `size` nodes; by default `recipe.places`."""
-    graph, guests = _agents_topology(recipe), (size or recipe.places) - recipe.agents
+    graph = _agents_topology(recipe)
+    guests = (size or recipe.places) - recipe.agents
     return with_guests(graph, guests) if guests else graph
 
 
 def _agents_topology(recipe: Recipe) -> Topology:
     """Return the communication graph among the recipe's `agents`, without slots for late joiners."""
-    name, agents, seed = recipe.topology.name, recipe.agents, recipe.seed
+    name = recipe.topology.name
+    agents = recipe.agents
+    seed = recipe.seed
     match recipe.topology:
         case KRegularOptions(degree=degree) | FreshKRegularOptions(degree=degree):
             return _topology(name, agents, seed, degree=degree)
@@ -276,7 +279,8 @@ def recipe_selection(recipe: Recipe, layout: Layout, density: Density) -> Select
 
 def recipe_rule(recipe: Recipe, size: int, agent: int) -> Rule:
     """Build an agent's merge rule (eq. 4), with its Byzantine defence and a fresh state, for `size` parameters."""
-    options, robust = recipe.exchange.rule, recipe.exchange.robust
+    options = recipe.exchange.rule
+    robust = recipe.exchange.robust
     defence: dict[str, Any] = {"robust": robust.name}
     if isinstance(robust, ClipOptions):
         defence["clip"] = robust.factor

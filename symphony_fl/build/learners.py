@@ -64,7 +64,8 @@ def recipe_policy(recipe: Recipe, agent: int = 0, resources: Resources | None = 
     from symphony_fl.learning.model.adapters import get_policy
 
     apply_resources(recipe, resources)
-    model, adapter = recipe.model, recipe.adapter
+    model = recipe.model
+    adapter = recipe.adapter
     return get_policy(
         model.name,
         model.quantization,
@@ -120,7 +121,8 @@ def _build_bootstrap(recipe: Recipe, round: int) -> Bootstrap | None:
     install_sources(recipe)
     teachers = [skill for skill in map(get_skill, recipe.tasks.skills) if isinstance(skill, TeachableSkill)]
     free = isinstance(options, FreeOptions)
-    batch, rate = options.bootstrap_batch, options.bootstrap_rate
+    batch = options.bootstrap_batch
+    rate = options.bootstrap_rate
     return Bootstrap(teachers, options.bootstrap, batch, recipe.seed, free, rate)
 
 
@@ -134,7 +136,8 @@ def start_name(recipe: Recipe, agent: int = 0) -> str:
 
     It is "" if the initial adapter is not trained. Needs no torch.
     """
-    options, learner = recipe.selfplay, recipe.learner
+    options = recipe.selfplay
+    learner = recipe.learner
     is_warm = recipe.privacy.has_public_start or any(rows.warm_start for rows in recipe.tasks.rows)
     if not is_warm and (
         not isinstance(options, SelfPlayOptions)
@@ -206,12 +209,14 @@ def recipe_learner(
     solutions : other cohorts' verified solutions, the most useful first
     """
     install_sources(recipe, agent)  # an agent's messages may each come to a fresh process
-    seed, settings = agent_seed(recipe, agent), grpo_settings(recipe)
+    seed = agent_seed(recipe, agent)
+    settings = grpo_settings(recipe)
     if isinstance(recipe.selfplay, SelfPlayOptions) and not recipe.tasks.rows:
         assert memory is not None  # ensured by check_recipe
         from symphony_fl.learning.selfplay.selfplay import SelfPlay
 
-        parts, play = recipe_emphasis(recipe, agent, shared), _build_selfplay_settings(recipe)
+        parts = recipe_emphasis(recipe, agent, shared)
+        play = _build_selfplay_settings(recipe)
         skills = [skill for skill in map(get_skill, parts) if isinstance(skill, ProposingSkill)]
         network = shared, _build_baseline(recipe, shared), received, parts, _build_probes(recipe, seed)
         bootstrap = _build_bootstrap(recipe, round=1)
@@ -227,7 +232,8 @@ def recipe_learner(
         return learner
     from symphony_fl.learning.rl.grpo import GRPO
 
-    source, places = find_proposing_source(recipe), choose_places(recipe, agent, share)
+    source = find_proposing_source(recipe)
+    places = choose_places(recipe, agent, share)
     return ((source.get_learner() if source else None) or GRPO)(
         policy,
         sampler,

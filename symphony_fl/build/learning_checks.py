@@ -144,7 +144,8 @@ def _check_row_proposer(recipe: Recipe, named: str) -> None:
 
     It also needs two prompts per step. `named` is the `selfplay` setting as error messages quote it.
     """
-    options, rows = recipe.selfplay, recipe.tasks.rows
+    options = recipe.selfplay
+    rows = recipe.tasks.rows
     for source in filter(lambda source: source.is_generated, map(get_source, rows)):
         names = [repr(one.model_fields["name"].default) for one in source.proposers]
         raise RecipeError(f"{named}: must be {' or '.join([*names, repr('none')])} for {source.noun}")

@@ -19,7 +19,8 @@ def read_model_shape(recipe: Recipe) -> ModelShape | None:
 
 def build_model_shape(metadata: ModelMetadata, recipe: Recipe) -> ModelShape:
     """Return a model's dimensions and weight sizes, with the recipe's precision and its largest adapter rank."""
-    model, adapter = recipe.model, recipe.adapter
+    model = recipe.model
+    adapter = recipe.adapter
     return ModelShape.from_config(
         metadata.config,
         parameters=metadata.parameters,
@@ -71,7 +72,8 @@ def propose_settings(
     There is at most one per quantization, such as "model.quantization=nf4 (1.2 GB)". `fixed` are `model` options that
     all include. The adapter's rank is halved only if no precision suffices.
     """
-    adapter, proposals = recipe.adapter, dict[str, str]()
+    adapter = recipe.adapter
+    proposals = dict[str, str]()
     for rank in (
         [adapter.rank] if adapter.ranks or adapter.start else [adapter.rank, max(1, adapter.rank // 2)]
     ):

@@ -77,8 +77,10 @@ def place_workers(recipe: Recipe, tokens: int, accelerators: list[Accelerator], 
     Accelerators that cannot train a sequence of `tokens` tokens are skipped. If none can, the first is used, and the
     budget may be too small. `stored` is a resumed run's budget in bytes, which is reused if it still fits.
     """
-    model, limits = recipe.model, recipe.limits
-    minimum, wanted = estimate_needed_bytes(recipe, tokens), parse_memory(limits.memory)
+    model = recipe.model
+    limits = recipe.limits
+    minimum = estimate_needed_bytes(recipe, tokens)
+    wanted = parse_memory(limits.memory)
     usable = [
         one
         for one in accelerators

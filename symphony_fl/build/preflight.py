@@ -75,7 +75,8 @@ def measure_longest_sequence(recipe: Recipe) -> int:
     from symphony_fl.build.learners import task_form
     from symphony_fl.learning.model.text_model import load_text_model
 
-    model, form = load_text_model(recipe.model.name, recipe.model.revision), task_form(recipe)
+    model = load_text_model(recipe.model.name, recipe.model.revision)
+    form = task_form(recipe)
     lengths: list[int] = []
     with suppress(SkillError):  # reported by `preflight`
         for options in recipe.tasks.rows:
@@ -163,7 +164,8 @@ def _report_rows(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
     """Report a skill's skipped rows, its numbers of training and evaluation rows, and their overlap with test data."""
     parts = skill.list_parts()
     sources = {part.path: part.load_rows() for part in parts}
-    test, votes = skill.load_test(), recipe.selfplay.name == "votes"
+    test = skill.load_test()
+    votes = recipe.selfplay.name == "votes"
     for path, rows in [*sources.items(), *([] if test is None else [(skill.test, test)])]:
         for line in rows.examples.report(uses_unanswered=votes and rows is not test):
             report(f"{Path(path).name}: {line}")
@@ -199,7 +201,8 @@ def _check_rows(recipe: Recipe, skill: PromptAnswer, model: TextModel, report: R
     from symphony_fl.learning.prompts.targets import format_target
 
     tasks = _sample_tasks(skill)
-    form, limit = task_form(recipe), recipe.learner.max_new_tokens
+    form = task_form(recipe)
+    limit = recipe.learner.max_new_tokens
     prompts = [form.prompt(model, task) for task in tasks]
 
     def flag(failed: Sequence[bool], problem: str, *, fatal: bool) -> None:

@@ -23,7 +23,8 @@ if TYPE_CHECKING:
     from symphony_fl.learning.privacy.public_start import PublicStart
     from symphony_fl.learning.report import Learner
 
-WHITENING_ROWS, WARM_BATCH = 64, 8
+WHITENING_ROWS = 64
+WARM_BATCH = 8
 WARM_RATE_FACTOR = 0.25
 _NO_NOISE = "it would use the rows without noise"
 _ONE_LOSS = "a private step has one loss and one pass"
@@ -72,11 +73,9 @@ def build_public_start(recipe: Recipe) -> PublicStart:
     """Return the teacher of the initial adapter. Its rows are bundled questions in the recipe's template and labels."""
     from symphony_fl.learning.privacy.public_start import PublicStart, invent_labelled
 
-    skill, seeds, options = (
-        build_row_skill(recipe, recipe.tasks.rows[0]),
-        read_seed_questions(),
-        recipe.privacy,
-    )
+    skill = build_row_skill(recipe, recipe.tasks.rows[0])
+    seeds = read_seed_questions()
+    options = recipe.privacy
     pairs = zip(seeds[::2][:WHITENING_ROWS], cycle(skill.labels or [""]))
     probes = [replace(skill.request(text), answer=label or answer) for (_, text, answer), label in pairs]
     batches = invent_labelled(skill, [text for _, text, _ in seeds], options.warm_start, WARM_BATCH)
@@ -85,7 +84,8 @@ def build_public_start(recipe: Recipe) -> PublicStart:
 
 def check_privacy(recipe: Recipe, *, local: bool) -> None:
     """Raise RecipeError unless the recipe can honour its `privacy` section. Reads no data."""
-    options, tasks = recipe.privacy, recipe.tasks
+    options = recipe.privacy
+    tasks = recipe.tasks
     if not options.epsilon and (idle := options.model_dump(exclude_defaults=True, exclude={"canaries"})):
         raise RecipeError(f"privacy.{min(idle)}: has no effect without privacy.epsilon (--epsilon)")
     if not (options.epsilon or options.canaries):
@@ -131,7 +131,8 @@ def make_private(learner: Learner, recipe: Recipe, agent: int, folder: Path, run
     from symphony_fl.learning.rl.grpo import GRPO
 
     assert isinstance(learner, GRPO)  # ensured by check_privacy
-    options, rate = recipe.privacy, compute_rate(recipe)
+    options = recipe.privacy
+    rate = compute_rate(recipe)
     skill = build_row_skill(recipe, recipe.tasks.rows[0], agent)
     charge = partial(
         charge_step,

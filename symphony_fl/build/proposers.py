@@ -30,7 +30,8 @@ def choose_places(recipe: Recipe, agent: int, share: float = 1.0) -> Places:
     """
     from symphony_fl.learning.rl.grpo import Places
 
-    source, skills = find_proposing_source(recipe), _list_row_skills(recipe, agent)
+    source = find_proposing_source(recipe)
+    skills = _list_row_skills(recipe, agent)
     prompts, targets = source.choose_shares(recipe, skills) if source else (0.5, 0.0)
     counts = int(prompts * recipe.learner.prompts), int(targets * getattr(recipe.learner, "supervised", 0))
     return Places(*(round(share * count) for count in counts))
@@ -51,7 +52,8 @@ def build_proposer(
     """
     from symphony_fl.learning.selfplay.row_selfplay import DEFAULT_EXAMPLES, RowProposer
 
-    options, skills = recipe.selfplay, _list_row_skills(recipe, agent)
+    options = recipe.selfplay
+    skills = _list_row_skills(recipe, agent)
     room = recipe.learner.steps * places.prompts, recipe.learner.steps * places.targets
     context = ProposerContext(recipe, agent, skills, *room, memory, shared, start, seed)
     if source := find_proposing_source(recipe):
@@ -67,7 +69,8 @@ def collect_proposer_settings(context: ProposerContext) -> Values:
     """Return the common arguments of the proposers that are trained together with the solver."""
     from symphony_fl.learning.rl.batches import Anchor
 
-    recipe, options = context.recipe, context.recipe.selfplay
+    recipe = context.recipe
+    options = context.recipe.selfplay
     assert isinstance(options, SelfPlayOptions)
     return {
         "sampler": recipe_sampler(recipe, context.agent, context.memory, context.seed, context.shared),

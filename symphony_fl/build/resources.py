@@ -62,7 +62,8 @@ def set_local_resources(resources: Resources, *, private: bool = False) -> None:
     `private` marks them as a device owner's, so that no resource metrics are reported.
     """
     global _local, _private
-    _local, _private = resources, private
+    _local = resources
+    _private = private
 
 
 def apply_resources(recipe: Recipe, overrides: Resources | None = None) -> None:
@@ -132,10 +133,12 @@ def plan_serving(recipe: Recipe, owner: Resources) -> Resources:
     InsufficientMemoryError
         The model does not fit on the CPU either.
     """
-    tokens, device = recipe.learner.max_new_tokens + 1, get_local_device(recipe, owner)
+    tokens = recipe.learner.max_new_tokens + 1
+    device = get_local_device(recipe, owner)
     if not is_cpu(device):
         accelerators = probe_hardware().select(device) or probe_hardware().select("auto")
-        needed, needs_nf4 = estimate_needed_bytes(recipe, tokens), recipe.model.quantization == "nf4"
+        needed = estimate_needed_bytes(recipe, tokens)
+        needs_nf4 = recipe.model.quantization == "nf4"
         fitting = [
             one for one in accelerators if needed <= USABLE_MEMORY * one.free and (one.nf4 or not needs_nf4)
         ]
@@ -189,7 +192,8 @@ def choose_threads(recipe: Recipe, at_once: int) -> int:
 
 def describe_devices(recipe: Recipe, resources: Resources) -> str:
     """Return the model's precision and devices, with the reason if `auto` fell back to the CPU."""
-    precision, device = describe_precision(recipe), get_local_device(recipe, resources)
+    precision = describe_precision(recipe)
+    device = get_local_device(recipe, resources)
     if is_cpu(device):
         reason = probe_hardware().problem if recipe.model.device == "auto" else ""
         return f"{precision} on the CPU" + (f", because {reason}" if reason else "")
@@ -213,7 +217,8 @@ def check_local_memory(recipe: Recipe, tokens: int) -> None:
 
 def check_budget(recipe: Recipe, tokens: int, resources: Resources) -> None:
     """Raise InsufficientMemoryError unless a sequence of `tokens` tokens can be trained on within the budget."""
-    shape, needed = read_model_shape(recipe), estimate_needed_bytes(recipe, tokens)
+    shape = read_model_shape(recipe)
+    needed = estimate_needed_bytes(recipe, tokens)
     if shape is None or not 0 < resources.memory < needed:
         return
     device = get_local_device(recipe, resources)
@@ -262,7 +267,8 @@ def _choose_local_memory(recipe: Recipe, device: str, at_once: int) -> int:
     if not is_cpu(device):
         # Loading the model reports an unusable device.
         with suppress(RuntimeError, AssertionError, AttributeError, ValueError):
-            free, allocated = read_free_memory(device), read_allocated_memory(device)
+            free = read_free_memory(device)
+            allocated = read_allocated_memory(device)
             share = (
                 free // at_once + allocated
                 if is_unified(device)

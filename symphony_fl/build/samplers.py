@@ -20,7 +20,8 @@ def recipe_emphasis(recipe: Recipe, agent: int, shared: Mapping[str, float]) -> 
 
     With `reward.use=curriculum`, weight moves to the skills on which the network's mean reward, `shared`, is low.
     """
-    options, own_skills = recipe.reward, recipe.skills_of(agent)
+    options = recipe.reward
+    own_skills = recipe.skills_of(agent)
     if not isinstance(options, SharedRewardOptions) or options.use != "curriculum":
         return dict.fromkeys(own_skills, 1.0)
     among = recipe.tasks.skills if options.reach == "network" else own_skills
@@ -85,7 +86,8 @@ def recipe_sampler(
     """
     if recipe.tasks.order == "shuffled" and not getattr(recipe.learner, "supervised", 0):
         return _build_epoch_sampler(recipe, agent, seed)
-    parts, turns = recipe_emphasis(recipe, agent, shared), recipe.tasks.turns
+    parts = recipe_emphasis(recipe, agent, shared)
+    turns = recipe.tasks.turns
     if turns:
         fresh: Sampler = InTurns(
             [_build_fresh_sampler(recipe, {skill: 1.0}, memory, seed, shared) for skill in parts], turns

@@ -65,9 +65,13 @@ def check_rows(recipe: Recipe) -> None:
 
 def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
     """Raise RecipeError for an option of `rows` that is invalid, conflicts with another or has no effect."""
-    default, owners, bounds = RowsOptions(), len(list_owners(recipe, rows.name)), rows.reward_range
+    default = RowsOptions()
+    owners = len(list_owners(recipe, rows.name))
+    bounds = rows.reward_range
     labels = {label.casefold() for label in rows.labels}
-    centralized, source, sources = recipe.strategy.name == "centralized", get_source(rows), list_sources()
+    centralized = recipe.strategy.name == "centralized"
+    source = get_source(rows)
+    sources = list_sources()
     for key, valid, fix in (
         (
             "files",
@@ -124,7 +128,8 @@ def _check_supervision(recipe: Recipe) -> None:
 
     Under `centralized`, it and any learning rate schedule are rejected.
     """
-    options, metrics = recipe.learner, {rows.metric for rows in recipe.tasks.rows}
+    options = recipe.learner
+    metrics = {rows.metric for rows in recipe.tasks.rows}
     if not isinstance(options, GRPOOptions):
         return
     if recipe.strategy.name == "centralized" and (options.supervised or options.schedule != "constant"):
@@ -146,7 +151,8 @@ def _check_supervision(recipe: Recipe) -> None:
 
 def _load_rows(recipe: Recipe, options: RowsOptions) -> None:
     """Read and partition a skill's data and load its reward functions, so that faults show before the run."""
-    rows, progress = localize_rows(options), partial(print, file=sys.stderr)
+    rows = localize_rows(options)
+    progress = partial(print, file=sys.stderr)
     if rows.metric == "reward" and not build_row_skill(recipe, options).has_rewards:
         raise SkillError(f"rows of {rows.name!r}: metric reward needs reward functions in rewards")
     if len(rows.reward_weights) not in (0, len(rows.rewards)):
@@ -181,7 +187,8 @@ def check_tasks(recipe: Recipe) -> None:
     turns = recipe.tasks.turns
     if turns and all(len(recipe.skills_of(agent)) == 1 for agent in range(recipe.agents)):
         raise RecipeError(f"tasks.turns = {turns}: must be 0 when every agent has a single skill")
-    model, field = registry.get_model_spec(recipe.model.name), f"model.name = {recipe.model.name!r}"
+    model = registry.get_model_spec(recipe.model.name)
+    field = f"model.name = {recipe.model.name!r}"
     rows = [skill for skill in map(get_skill, recipe.tasks.skills) if isinstance(skill, PromptAnswer)]
     if model.can_read is not None:
         for task in (*tasks, *(task for skill in rows for task in skill.tasks)):

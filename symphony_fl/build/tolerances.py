@@ -19,8 +19,11 @@ def derive_rollout_tolerances(recipe: Recipe) -> tuple[float, float]:
 
     Recipe values that equal their defaults are widened with the rounding error; others are returned as they are.
     """
-    options, defaults, unit = recipe.centralized, CentralizedOptions(), _compute_rounding_unit(recipe)
-    logprob, cdf = options.tolerance, options.chance_tolerance
+    options = recipe.centralized
+    defaults = CentralizedOptions()
+    unit = _compute_rounding_unit(recipe)
+    logprob = options.tolerance
+    cdf = options.chance_tolerance
     if logprob == defaults.tolerance:
         logprob = max(logprob, 96 * unit)
     if cdf == defaults.chance_tolerance:

@@ -13,7 +13,8 @@ STOPPABLE_STRATEGIES = ("gossip", "isolated", "fedavg")
 
 def check_validation(recipe: Recipe) -> None:
     """Raise RecipeError if validation, early stopping, `tasks.order` or `tracking.completions` lacks a prerequisite."""
-    tasks, strategy = recipe.tasks, recipe.strategy.name
+    tasks = recipe.tasks
+    strategy = recipe.strategy.name
     sources = list(map(get_source, tasks.rows))
     only_rows = len(sources) == len(tasks.skills) and all(source.can_validate for source in sources)
     needs_rows = (

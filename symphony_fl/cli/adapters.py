@@ -21,7 +21,8 @@ if TYPE_CHECKING:
     from symphony_fl.serving.evaluation import Answered
     from symphony_fl.serving.finished_run import FinishedRun, RunAgent
 
-PROGRESS_SECONDS, PIPED_PROGRESS_SECONDS = 5.0, 30.0
+PROGRESS_SECONDS = 5.0
+PIPED_PROGRESS_SECONDS = 30.0
 MAX_PRINTED_FIELDS = MAX_PRINTED_LABELS = 20
 AgentNumber = Annotated[int, typer.Option("--agent", min=0, metavar="N", help="Agent index.")]
 DeviceFolder = Annotated[
@@ -288,7 +289,8 @@ class ProgressLines:
     """Prints a line every few seconds while a job lasts, or every half minute to a pipe."""
 
     def __init__(self, activity: str = "evaluating", unit: str = "tasks") -> None:
-        self._activity, self._unit = activity, unit
+        self._activity = activity
+        self._unit = unit
         self._interval = PROGRESS_SECONDS if sys.stderr.isatty() else PIPED_PROGRESS_SECONDS
         self._printed = time.monotonic()
 

@@ -67,10 +67,12 @@ class Command(TyperCommand):
 
 def _repeat_options(words: Sequence[str], several: Collection[str]) -> Iterator[str]:
     """Yield the words, repeating an option of `several` before each of its values up to the next option."""
-    option, first = "", False
+    option = ""
+    first = False
     for word in words:
         if word in several:
-            option, first = word, True
+            option = word
+            first = True
         elif option and not first and not word.startswith("-"):
             yield option
         elif first:

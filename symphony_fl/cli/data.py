@@ -35,7 +35,8 @@ def data(
 
     if name not in SKILLS:
         raise typer.BadParameter(f"must be one of {', '.join(SKILLS)}, got {name!r}", param_hint="DATASET")
-    source, folder = source.expanduser().resolve(), folder.expanduser().resolve()
+    source = source.expanduser().resolve()
+    folder = folder.expanduser().resolve()
     if not source.is_dir():
         raise typer.BadParameter(f"{source}: no such folder", param_hint="SOURCE")
     if folder.exists():

@@ -21,7 +21,8 @@ from symphony_fl.environment import require_gateway_extra
 if TYPE_CHECKING:
     from symphony_fl.config.options import Recipe
 
-RECIPE, MODEL_RECIPE = "society", "demo"
+RECIPE = "society"
+MODEL_RECIPE = "demo"
 LOOK = 0.2  # seconds between checks for the agents' first evaluation
 
 
@@ -75,7 +76,9 @@ def _train_in_background(folder: Path, recipe: Recipe, *, over: bool) -> Iterato
     from symphony_fl.launch.local_superlink import LaunchError
     from symphony_fl.launch.runtime import InProcess
 
-    recipe, runtime, stopping = check_recipe(recipe), InProcess(), threading.Event()
+    recipe = check_recipe(recipe)
+    runtime = InProcess()
+    stopping = threading.Event()
     shown = display()
 
     def learn() -> None:

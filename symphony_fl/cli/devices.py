@@ -433,7 +433,8 @@ def status(
         print(f"device {folder}\n{device_lines(report['device'])}")
     if run is not None or (not has_selection and list_run_folders("history.jsonl")):
         where = newest_run(runs) if run in (None, "newest") else named_run(str(run))
-        agents, server = run_status(where), describe_server(where, time.time())
+        agents = run_status(where)
+        server = describe_server(where, time.time())
         if (where / MEMBER).exists():
             server = "none; agent 0 is this device"
         report |= {"run": str(where), "server": server, "agents": [asdict(agent) for agent in agents]}

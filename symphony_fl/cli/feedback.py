@@ -281,7 +281,8 @@ def _load_agent(folder: Path, number: int) -> tuple[FinishedRun, Answerer, Feedb
     from symphony_fl.build.learners import task_form
     from symphony_fl.learning.feedback.review import Answerer
 
-    policy, recipe = run.policy(agent), run.recipe
+    policy = run.policy(agent)
+    recipe = run.recipe
     answerer = Answerer(
         policy, policy.get(), task_form(recipe), recipe.tasks.skills, recipe.learner.max_new_tokens
     )
@@ -426,9 +427,11 @@ def _list_guides(store: FeedbackStore) -> dict[str, object]:
     from symphony_fl.reports.tables import Table
 
     head = ("domain", "kind", "name", "revision", "giver", "answers", "lacking")
-    rows, texts = [], []
+    rows = []
+    texts = []
     for record in store.guides():
-        guide, provenance = record.content, record.provenance
+        guide = record.content
+        provenance = record.provenance
         assert isinstance(guide, Guide)
         rows.append(
             (

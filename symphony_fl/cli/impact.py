@@ -51,7 +51,8 @@ def impact(run: Path, track: bool) -> dict[str, object]:
 
 def _measure_rows(finished: FinishedRun) -> list[dict[str, Any]]:
     """Return one row with the columns `HEAD` per agent, domain and feedback author, from held-out comparisons."""
-    history, form = History(finished.folder / "history.jsonl"), grpo_settings(finished.recipe).form
+    history = History(finished.folder / "history.jsonl")
+    form = grpo_settings(finished.recipe).form
     rows = []
     for agent in finished.agents:
         if not (agent.home / FILE).is_file():

@@ -164,7 +164,8 @@ def _dump_profile(one: Profile) -> dict[str, object]:
 
 def _format_summary(audits: list[Audit], findings: list[tuple[str, Finding]]) -> str:
     """Return a line with the numbers of logs and signed records, followed by a line per (source, problem) finding."""
-    logs, records = len({one.copy.log for one in audits}), sum(one.signed for one in audits)
+    logs = len({one.copy.log for one in audits})
+    records = sum(one.signed for one in audits)
     copies = f"{len(audits)} copies of {logs} logs" if logs < len(audits) else f"{logs} logs"
     lines = [f"{copies}, {records} records signed by their authors"]
     for source, finding in findings:

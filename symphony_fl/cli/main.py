@@ -49,7 +49,9 @@ from symphony_fl.environment import hide_password
 from symphony_fl.errors import printable
 from symphony_fl.storage.folders import keep_private
 
-FAILED, REFUSED, INTERRUPTED = 1, 2, 130
+FAILED = 1
+REFUSED = 2
+INTERRUPTED = 130
 STOPPED = (signal.SIGTERM, signal.SIGHUP)  # the latter when a terminal is closed
 FAILURE = "symphony_fl.launch.local_superlink.LaunchError"
 REFUSALS = {

@@ -114,7 +114,8 @@ def invite(
     from symphony_fl.edge.membership import OperatedRun
     from symphony_fl.edge.network import check_runs
 
-    network, run_folder = network_folder(folder), _find_run(folder, run)
+    network = network_folder(folder)
+    run_folder = _find_run(folder, run)
     if run_folder is None and (device or not server):
         problem = (
             "needs --run" if device else "is required unless the invitation is to an autonomous run (--run)"
@@ -244,9 +245,12 @@ def _list_required_options(recipe: Recipe) -> str:
 
     words = [] if (model := name_model(recipe)) in SHIPPED_MODELS else ["--model", model]
     for rows in recipe.tasks.rows:
-        words += ["--data", f"{rows.name}=FILE"] * (not rows.generated_tasks)
-        words += ["--test", f"{rows.name}=TEST_FILE"] * bool(rows.test)
-        words += ["--env", f"{rows.name}=FILE.py:CLASS"] * bool(rows.env)
+        if not rows.generated_tasks:
+            words += ["--data", f"{rows.name}=FILE"]
+        if rows.test or recipe.privacy.epsilon:
+            words += ["--test", f"{rows.name}=TEST_FILE"]
+        if rows.env:
+            words += ["--env", f"{rows.name}=FILE.py:CLASS"]
         words += ["--tools", f"{rows.name}=FILE.py"] * len(rows.tools)
         words += ["--reward", f"{rows.name}=FILE.py:FUNCTION"] * len(rows.rewards)
     for entry in (*recipe.tasks.sources, *recipe.tasks.tests):

@@ -68,7 +68,8 @@ def found_run(request: TrainRequest, device: Device, folder: Path | None, *, dry
         return None
     download_models(recipe, _say)
     _charge_plan(device, folder.name, recipe)
-    rows, key = recipe.tasks.rows[0], generate_private_key()
+    rows = recipe.tasks.rows[0]
+    key = generate_private_key()
     with borrow_endpoint(device, recipe.exchange.relay) as (endpoint, did):
         lobby = Lobby(
             key,
@@ -77,23 +78,11 @@ def found_run(request: TrainRequest, device: Device, folder: Path | None, *, dry
             _say,
         )
         invitations = lobby.serve(endpoint, did)
-        inputs = (
-            f" --{'public' if rows.public else 'data'} FILE" * (not rows.generated_tasks)
-            + " --test PUBLIC_FILE" * bool(recipe.privacy.epsilon)
-            + "".join(
-                f" {flag} {shlex.quote(entry)}"
-                for flag, entries in (
-                    ("--reward", rows.rewards),
-                    ("--env", [rows.env]),
-                    ("--tools", rows.tools),
-                )
-                for entry in filter(None, entries)
-            )
-        )
+        inputs = shlex.join(_list_member_inputs(recipe))
         file = "their copy of the public data" if rows.public else "their own data"
         _say(f"\nSend each other member one of these secret commands. FILE is {file}.")
         for invitation in invitations:
-            _say(f"\nsymphony up --join {PEERS_PREFIX}{invitation}{inputs}")
+            _say(f"\nsymphony up --join {PEERS_PREFIX}{invitation} {inputs}")
         _say(f"\nwaiting for them on UDP {', '.join(endpoint.addresses())}; Ctrl-C cancels the invitations")
         if (labels := lobby.wait()) != rows.labels:
             request = shared_task.reuse_counts(request, recipe)
@@ -121,7 +110,8 @@ def join_run(text: str, device: Device, needs: Needs, bind: Callable[[str], Bind
     folder = symphony_folder() / "runs" / f"{_check_name(invitation.name)}-member-{invitation.number}"
     if (folder / MEMBER).is_file() and (member := read_member(folder)).invitation == str(invitation):
         if (folder / AGENTS).exists():
-            local, stored = load_recipe(str(folder / RECIPE)), member.device
+            local = load_recipe(str(folder / RECIPE))
+            stored = member.device
             if (bind(local.tasks.rows[0].name), device.folder) != (stored.bindings, stored.folder):
                 raise EdgeError(f"this run began with other files or another --device; see {folder / MEMBER}")
             device = replace(device, bindings=stored.bindings, models=stored.models)
@@ -182,6 +172,20 @@ def _prepare_device(device: Device, needs: Needs) -> Device:
     return replace(device, folder=folder, epsilon=None, privacy_unit=None)
 
 
+def _list_member_inputs(recipe: Recipe) -> list[str]:
+    """Return the options by which a member names its files for this task."""
+    rows = recipe.tasks.rows[0]
+    words = []
+    if not rows.generated_tasks:
+        words += ["--public" if rows.public else "--data", "FILE"]
+    if recipe.privacy.epsilon:
+        words += ["--test", "PUBLIC_FILE"]
+    for flag, entries in (("--reward", rows.rewards), ("--env", [rows.env]), ("--tools", rows.tools)):
+        for entry in filter(None, entries):
+            words += [flag, entry]
+    return words
+
+
 def _charge_plan(device: Device, run: str, recipe: Recipe) -> None:
     """Charge a private plan to the founder's budget before any joiner sees it. Raises EdgeError beyond the limit."""
     if not recipe.privacy.plan_epsilon:
@@ -232,7 +236,8 @@ def _check_model(device: Device, recipe: Recipe) -> None:
 
 def _allow_task(device: Device, recipe: Recipe) -> Device:
     """Return the device with the task's model allowed. Raises unless the task uses only the owner's other files."""
-    model, skill = shared_task.name_model(recipe), recipe.tasks.rows[0].name
+    model = shared_task.name_model(recipe)
+    skill = recipe.tasks.rows[0].name
     if not _allows_model(device, recipe):
         raise EdgeError(f"--model {device.models[0]}: the run trains {model}")
     if unknown := device.bindings.names - {skill}:
@@ -248,7 +253,8 @@ def _allow_task(device: Device, recipe: Recipe) -> Device:
 
 def _agree_on_labels(local: Recipe, *, has_started: bool, yes: bool) -> list[str]:
     """Check the owner's data, and return the labels that it adds once the owner agrees to share them."""
-    labels, rows = shared_task.find_new_labels(local), local.tasks.rows[0]
+    labels = shared_task.find_new_labels(local)
+    rows = local.tasks.rows[0]
     if labels and has_started:
         raise EdgeError(
             f"{rows.source}: the run has started without the labels {list_names(labels)}; remove their rows"

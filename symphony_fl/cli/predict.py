@@ -51,7 +51,8 @@ def predict(
     """
     from symphony_fl.data.writers import check_output
 
-    source, output = resolve_source(data), to.expanduser().resolve()
+    source = resolve_source(data)
+    output = to.expanduser().resolve()
     check_output(output)
     if output.exists():
         if Path(source).exists() and output.samefile(source):

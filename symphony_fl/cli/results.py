@@ -23,7 +23,8 @@ if TYPE_CHECKING:
     from symphony_fl.reports.run_page import Errors
     from symphony_fl.serving.finished_run import FinishedRun
 
-CONFUSION_ROWS, WRONG_ROWS = 2000, 20
+CONFUSION_ROWS = 2000
+WRONG_ROWS = 20
 
 
 def report(

@@ -107,7 +107,8 @@ class Allowed:
 
     def _check_privacy(self, recipe: Recipe) -> None:
         """Reject a run outside the owner's budget, and a private one that would publish scores on private rows."""
-        options, unit = recipe.privacy, self.privacy_unit
+        options = recipe.privacy
+        unit = self.privacy_unit
         if options.canaries:
             raise RecipeError("privacy.canaries (--audit): needs a simulation")
         if unit is not None and not options.epsilon:

@@ -97,7 +97,9 @@ def _locate_field(
 
     `loc` is a pydantic error location in `values`, which determine the components along the path.
     """
-    section, field, inner = schema, None, values
+    section = schema
+    field = None
+    inner = values
     for part in loc:
         if not isinstance(part, str):
             inner = inner[part] if isinstance(inner, list) else inner
@@ -166,7 +168,8 @@ def option_paths(schema: type[Options], prefix: str = "") -> list[str]:
     """Return the dotted path of every option in `schema` once, including those of all registered components."""
     paths: list[str] = []
     for name, field in get_options(schema).items():
-        path, mark = f"{prefix}{name}", chosen(field)
+        path = f"{prefix}{name}"
+        mark = chosen(field)
         if mark is not None:
             paths.append(path)
             for component in registry.components(mark.kind).values():

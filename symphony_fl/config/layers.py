@@ -110,7 +110,9 @@ def typed(schema: type[Options], values: Mapping[str, Any], prefix: str = "") ->
     for key, field in schema.model_fields.items():
         if key not in values:
             continue
-        value, where, mark = values[key], f"{prefix}{key}", chosen(field)
+        value = values[key]
+        where = f"{prefix}{key}"
+        mark = chosen(field)
         if mark is not None or is_section(field.annotation):
             converted[key] = _convert_section(field, mark, value, where)
         else:

@@ -174,7 +174,8 @@ def _build_adapter(kind: Any) -> TypeAdapter[Any]:
 
 def _drop_ineffective_settings(new: Settings) -> None:
     """Remove or replace, in place, the translated settings that 0.1 ignored and that are now rejected."""
-    plays, use = new["selfplay"] != "none", new["reward.use"]
+    plays = new["selfplay"] != "none"
+    use = new["reward.use"]
     if plays:
         new |= {"curriculum": "learnability", "memory.replay": 0.0}
     if not plays or not new["selfplay.weight"]:
@@ -199,7 +200,8 @@ def _nest_settings(schema: type[Options], settings: Settings, prefix: str = "") 
     """Nest flat dotted `settings` by the sections of `schema`, leaving out the options of unselected components."""
     values: dict[str, Any] = {}
     for name, field in get_options(schema).items():
-        key, component = prefix + name, chosen(field)
+        key = prefix + name
+        component = chosen(field)
         if component is None and is_section(field.annotation):
             values[name] = _nest_settings(field.annotation, settings, f"{key}.")
         elif component is not None and key in settings:

@@ -58,15 +58,20 @@ def translate_layers(layers: Sequence[Layer], source: str) -> list[Layer]:
     parent = layers[first - 1].values["name"] if first else ""
     settings: Settings = {}
     remainder: dict[str, Any] = {}
-    end, is_legacy = first, False
+    end = first
+    is_legacy = False
     while end < len(layers) and not remainder and layers[end].format != "0.2":
         old, new = _split_layer(layers[end].values)
         marked = _is_marked(layers, end, old)
         if new and not marked:
             break
-        settings, remainder, end, is_legacy = settings | old, new, end + 1, is_legacy or marked
+        settings = settings | old
+        remainder = new
+        end = end + 1
+        is_legacy = is_legacy or marked
     if parent and parent not in read_release()["recipes"]:
-        end, is_legacy = first, False
+        end = first
+        is_legacy = False
     if any(layer.format == "0.1" for layer in layers[end:]):
         raise ValueError("format = 0.1: cannot extend a recipe in a newer format")
     files = [layer for layer in layers if layer.file]
@@ -196,7 +201,8 @@ def _describe_translation(source: str, parent: str, inherited: Settings, setting
         parts.append(f"{parent!r} keeps its meaning of that release, without {CHANGED[parent]}.")
     if renamed := [f"{key} -> {RENAMED[key]}" for key in settings if key in RENAMED]:
         parts.append(f"Renamed: {', '.join(renamed)}.")
-    values, before = translate_settings(inherited | settings), get_defaults() | inherited
+    values = translate_settings(inherited | settings)
+    before = get_defaults() | inherited
     ignored = []
     for key, value in settings.items():
         if convert_value(key, value) != before[key]:

@@ -34,7 +34,8 @@ def take_password(url: str) -> str:
     passwords = {name.lower(): value for name, value in PASSWORD_PARAMETER.findall(url)}
     url = re.sub(r"(?<=[?&])&+", "", PASSWORD_PARAMETER.sub("", url)).rstrip("?&") if passwords else url
     if match := DATABASE_PASSWORD.search(url):
-        url, passwords["password"] = f"{url[: match.end(1)]}@{url[match.end() :]}", match[2]
+        url = f"{url[: match.end(1)]}@{url[match.end() :]}"
+        passwords["password"] = match[2]
     for name, value in passwords.items():
         os.environ[name_password_variable(url, name)] = unquote(value).replace("\0", "")
     return url

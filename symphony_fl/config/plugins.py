@@ -23,7 +23,8 @@ from pathlib import Path
 from symphony_fl import registry
 from symphony_fl.errors import LocalError
 
-FILE, PACKAGE = "file:", "package:"
+FILE = "file:"
+PACKAGE = "package:"
 HASH_DIGITS = 16
 MAX_FILE = 1 << 20  # bytes
 

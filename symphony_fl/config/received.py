@@ -147,7 +147,8 @@ def _check_complete(schema: type[Options], values: Any, prefix: str) -> None:
         where = f"{prefix}{name}"
         if name not in values:
             raise NotPlainError(f"{where}: missing; a serialized recipe must include every option")
-        value, mark = values[name], chosen(field)
+        value = values[name]
+        mark = chosen(field)
         if mark is not None:
             try:
                 inner = mark.options_of(value["name"])

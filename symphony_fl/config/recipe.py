@@ -346,7 +346,8 @@ def _activate_plugins(layers: Sequence[Layer]) -> list[str]:
 
 def _list_components(recipe: Recipe) -> list[tuple[str, str]]:
     """Return the (kind, name) of every component in the recipe that a plug-in may provide."""
-    exchange, source = recipe.exchange, getattr(recipe.feedback, "source", None)
+    exchange = recipe.exchange
+    source = getattr(recipe.feedback, "source", None)
     return [
         ("strategies", recipe.strategy.name),
         ("learners", recipe.learner.name),

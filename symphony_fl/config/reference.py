@@ -167,7 +167,8 @@ def _iterate_keys(
     """
     component = issubclass(schema, ComponentOptions)
     for name, field in get_options(schema).items():
-        path, mark = f"{prefix}{name}", chosen(field)
+        path = f"{prefix}{name}"
+        mark = chosen(field)
         own_section = (
             (name, field.description or "")
             if mark is not None or is_section(field.annotation)

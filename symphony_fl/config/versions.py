@@ -180,7 +180,8 @@ def fill_added_options(schema: type[Options], values: Any) -> None:
     for name, value in get_added_options(schema).items():
         values.setdefault(name, deepcopy(value))
     for name, field in schema.model_fields.items():
-        value, component = values.get(name), chosen(field)
+        value = values.get(name)
+        component = chosen(field)
         kind = (get_args(field.annotation) or (field.annotation,))[0]
         if component is not None:
             try:

@@ -63,7 +63,8 @@ class Choices:
         count = 0
         for row in rows:
             try:
-                answer, options = to_text(get_cell(row, answer_column)).strip(), self.read_options(row)
+                answer = to_text(get_cell(row, answer_column)).strip()
+                options = self.read_options(row)
             except RowError:
                 continue
             count += bool(answer)
@@ -80,7 +81,8 @@ class Choices:
 def _find_option(answer: str, options: dict[str, str], notation: str) -> int | None:
     """Return the zero-based index of the option that `answer` names in `notation`, one of `NOTATIONS`, or None."""
     if notation == "a letter":
-        names, answer = list(options), answer.strip("(). ").upper()
+        names = list(options)
+        answer = answer.strip("(). ").upper()
     elif notation == "an option's text":
         names = list(options.values())
     else:

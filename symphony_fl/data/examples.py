@@ -88,12 +88,20 @@ class Examples(Sequence[Example]):
     ) -> None:
         self._independent = independent
         self._notes = notes
-        self._table, self._reader, self._indices, self._turns = table, reader, indices, turns
+        self._table = table
+        self._reader = reader
+        self._indices = indices
+        self._turns = turns
         self._conflicts: list[tuple[int, int]] = []  # rows with one prompt and different answers
-        self.hashes, self.lengths, self.skipped = hashes, lengths, skipped
-        self.columns, self.multilabel = reader.columns, reader.multilabel
-        self.prompt_column, self.answer_column = self.columns.prompt, self.columns.answer
-        self.template, self.conversational = self.columns.template, self.columns.conversational
+        self.hashes = hashes
+        self.lengths = lengths
+        self.skipped = skipped
+        self.columns = reader.columns
+        self.multilabel = reader.multilabel
+        self.prompt_column = self.columns.prompt
+        self.answer_column = self.columns.answer
+        self.template = self.columns.template
+        self.conversational = self.columns.conversational
         self.column_names = table.column_names
         used = [f"{name}." for names in self.columns.list_used().values() for name in names]
         self.unused_columns = [
@@ -180,8 +188,10 @@ class Examples(Sequence[Example]):
                 self._conflicts.append((int(self._indices[originals[index]]), int(self._indices[index])))
             self.skipped.append(_name_skip(self._table, self._indices[index], self._turns[index], reason))
         self.skipped.sort()
-        self._indices, self._turns = self._indices[keep], self._turns[keep]
-        self.hashes, self.lengths = self.hashes[keep], self.lengths[keep]
+        self._indices = self._indices[keep]
+        self._turns = self._turns[keep]
+        self.hashes = self.hashes[keep]
+        self.lengths = self.lengths[keep]
 
     def _read_answers(self, index: int) -> tuple[str, ...]:
         """Return the accepted answers of the example at `index`, without building its prompt."""
@@ -286,7 +296,10 @@ def load_examples(
             raise RowError(problem)
         return text, answers
 
-    usable, turns, lengths, digests = array("q"), array("i"), array("q"), bytearray()
+    usable = array("q")
+    turns = array("i")
+    lengths = array("q")
+    digests = bytearray()
     first_rows: dict[str, int] = {}
     for index, row in enumerate(table):
         try:

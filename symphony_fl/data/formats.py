@@ -140,7 +140,9 @@ def _read_json(file: Path, lines: bool, split: str, notes: list[str], is_row: Ro
         return
     if len(text) > MAX_JSON:
         raise DataError(f"{file}: larger than the JSON limit of {MAX_JSON // 2**20} MiB; save it as JSONL")
-    decoder, documents, position = json.JSONDecoder(), [], 0
+    decoder = json.JSONDecoder()
+    documents = []
+    position = 0
     while start := _NON_SPACE.search(text, position):  # jq writes one indented object after another
         document, position = decoder.raw_decode(text, start.start())
         documents.append(document)
@@ -154,7 +156,9 @@ class _ArrayReader:
     """Reads the elements of a JSON array through a sliding window. `text` was already read from `stream`."""
 
     def __init__(self, file: Path, stream: IO[str], text: str) -> None:
-        self._file, self._stream, self._text = file, stream, text
+        self._file = file
+        self._stream = stream
+        self._text = text
         self._position = text.index("[") + 1
         self._line = 1  # at the start of the window
         self._decoder = json.JSONDecoder()
@@ -204,7 +208,8 @@ class _ArrayReader:
         more = self._stream.read(max(_CHUNK, len(self._text) - self._position))
         if more:
             self._line += self._text.count("\n", 0, self._position)
-            self._text, self._position = self._text[self._position :] + more, 0
+            self._text = self._text[self._position :] + more
+            self._position = 0
         return bool(more)
 
     def _describe_error(self, problem: str, position: int) -> DataError:

@@ -64,7 +64,8 @@ class Layout:
         if turns and turns[0]["role"] == "system":
             systems.append(turns.pop(0)["content"])
         if messages[0]["role"] == "system":
-            systems, messages = [*systems, messages[0]["content"]], messages[1:]
+            systems = [*systems, messages[0]["content"]]
+            messages = messages[1:]
         if self.tools and not any("<tools>" in text for text in systems):
             systems.append(format_tools(row.get(self.tools)))
         system = "\n\n".join(dict.fromkeys(filter(str.strip, systems)))

@@ -86,7 +86,8 @@ def _assign_groups(groups: NDArray[np.int64], agents: int) -> NDArray[np.int64]:
         )
     if len(sizes) == agents:
         return groups
-    owners, loads = np.empty(len(sizes), np.int64), [(0, agent) for agent in range(agents)]
+    owners = np.empty(len(sizes), np.int64)
+    loads = [(0, agent) for agent in range(agents)]
     for group in np.argsort(-sizes, kind="stable"):
         load, agent = loads[0]
         owners[group] = agent

@@ -39,7 +39,8 @@ class RowReader:
     """
 
     def __init__(self, columns: Columns, labels: Sequence[str] = (), *, multilabel: bool = False) -> None:
-        self.columns, self.multilabel = columns, multilabel
+        self.columns = columns
+        self.multilabel = multilabel
         self._spellings = {fold_label(label): label for label in labels} | {label: label for label in labels}
 
     def list_turns(self, row: Row, *, every_reply: bool) -> list[int]:
@@ -47,7 +48,8 @@ class RowReader:
 
         Earlier replies need `every_reply`. Raises `RowError` if the row is flagged as bad or has no trainable reply.
         """
-        columns, layout = self.columns, self.columns.layout
+        columns = self.columns
+        layout = self.columns.layout
         if layout is None:
             return [WHOLE_ROW]
         if layout.flag and to_text(row.get(layout.flag)).lower() == "false":
@@ -64,14 +66,16 @@ class RowReader:
 
     def read_prompt(self, row: Row, turn: int = WHOLE_ROW) -> RowPrompt:
         """Return the prompt for the reply at message index `turn`, with the row's system message, history and tools."""
-        columns, layout = self.columns, self.columns.layout
+        columns = self.columns
+        layout = self.columns.layout
         if not columns.conversational:
             text = self._read_text(row)
             if layout is None or not (layout.system or layout.history or layout.tools):
                 return RowPrompt(text)
             messages = layout.add_context(to_messages(text), row)
             return RowPrompt(encode_conversation(messages), messages if len(messages) > 1 else ())
-        messages, last = to_messages(self._read_cell(row, columns.prompt, turn)), None
+        messages = to_messages(self._read_cell(row, columns.prompt, turn))
+        last = None
         if messages and messages[-1]["role"] == "assistant":
             messages, last = messages[:-1], messages[-1]
         if not any(message["role"] == "user" and message["content"].strip() for message in messages):
@@ -87,7 +91,8 @@ class RowReader:
 
         With a layout, tool calls become text, options become letters, labels are respelled and reasoning is prepended.
         """
-        columns, layout = self.columns, self.columns.layout
+        columns = self.columns
+        layout = self.columns.layout
         value = self._read_cell(row, columns.answer, turn) if columns.answer else None
         if columns.conversational and columns.answer == columns.prompt and not is_conversation(value):
             return ()
@@ -120,7 +125,9 @@ class RowReader:
 
     def _read_text(self, row: Row) -> str:
         """Return the prompt column or the filled template, with any options listed. Raises `RowError` if empty."""
-        parsed, name, layout = self.columns.parsed, self.columns.prompt, self.columns.layout
+        parsed = self.columns.parsed
+        name = self.columns.prompt
+        layout = self.columns.layout
         if not parsed and isinstance(get_cell(row, name), list | dict):
             raise RowError(f"{name!r} must be text; use `template` to include nested values")
         values = [to_text(get_cell(row, field)) for field in (parsed.fields if parsed else (name,))]

@@ -123,7 +123,8 @@ class Table:
                     yield row_number, error
 
         table = Table(self.source)
-        table.notes, table.skipped = list(self.notes), list(self.skipped)
+        table.notes = list(self.notes)
+        table.skipped = list(self.skipped)
         table.extend(convert_all())
         table._files = list(self._files)
         return table
@@ -133,7 +134,8 @@ class Table:
 
         Raises `DataError` beyond the limits on bytes, rows or columns.
         """
-        start, pack = self._last_number, msgpack.Packer(default=_pack_other).pack
+        start = self._last_number
+        pack = msgpack.Packer(default=_pack_other).pack
         self._files.append((start, name))
         for row_number, row in records:
             self._last_number = start + row_number

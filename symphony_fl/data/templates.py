@@ -31,7 +31,8 @@ class Template:
 
 def parse_template(template: str) -> Template:
     """Parse a template. Raises `DataError` if it has an unmatched brace or no field."""
-    literals, fields = [""], []
+    literals = [""]
+    fields = []
     for token in _TOKEN.split(template):
         if token in ("{{", "}}"):
             literals[-1] += token[0]

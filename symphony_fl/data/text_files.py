@@ -78,7 +78,9 @@ def detect_encoding(file: Path, notes: list[str]) -> str:
         if head.count(0) > len(head) // 4:
             return "utf-16-le" if head[1::2].count(0) > head[::2].count(0) else "utf-16-be"
         stream.seek(0)
-        valid, invalid, sample = 0, 0, b""
+        valid = 0
+        invalid = 0
+        sample = b""
         while chunk := stream.read(_CHUNK) + stream.readline(_CHUNK):
             check_size(stream.tell(), file)
             if not chunk.isascii():

@@ -12,7 +12,8 @@ from typing import Any
 from symphony_fl.data.errors import RowError
 from symphony_fl.data.values import parse_nested, to_text
 
-CALL_START, CALL_END = "<tool_call>", "</tool_call>"
+CALL_START = "<tool_call>"
+CALL_END = "</tool_call>"
 
 _INSTRUCTIONS = (
     "# Tools\n\nYou may call one or more functions to assist with the user query.\n\n"

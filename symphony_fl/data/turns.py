@@ -9,7 +9,8 @@ from symphony_fl.data.errors import RowError
 from symphony_fl.data.tool_calls import format_calls
 from symphony_fl.data.values import Messages, get_role, is_conversation, parse_nested, to_messages, to_text
 
-THINK_START, THINK_END = "<think>", "</think>"
+THINK_START = "<think>"
+THINK_END = "</think>"
 REASONING_NAMES = ("reasoning_content", "reasoning", "thinking", "chain_of_thought", "complex_cot", "cot")
 
 
@@ -38,7 +39,8 @@ def flatten_messages(value: Any) -> Any:
 
 def list_replies(value: Any) -> list[int]:
     """Return the positions of the assistant messages that follow a user's and are not excluded by `weight: 0`."""
-    positions, is_asked = [], False
+    positions = []
+    is_asked = False
     for index, message in enumerate(value if isinstance(value, list) else ()):
         if isinstance(message, dict):
             is_asked |= get_role(message) == "user"
@@ -80,10 +82,12 @@ def _is_reply(message: Mapping[str, Any]) -> bool:
 
 def _flatten(message: Mapping[str, Any], *, is_last: bool) -> dict[str, Any]:
     """Return a message as `role` and `content`, with tool calls as text and, if `is_last`, its reasoning."""
-    role, content = message.get("role", message.get("from")), message.get("content", message.get("value"))
+    role = message.get("role", message.get("from"))
+    content = message.get("content", message.get("value"))
     calls = message.get("tool_calls") or message.get("function_call")
     if role == "function_call":  # ShareGPT
-        calls, content = content, ""
+        calls = content
+        content = ""
     if role in ("observation", "function") or get_role(message) == "tool":
         return {"role": "tool", "content": to_text(content) if isinstance(content, dict) else content}
     if not _is_reply(message):

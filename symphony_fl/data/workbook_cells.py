@@ -30,7 +30,8 @@ def read_cells(file: Path, sheet: Any, notes: list[str]) -> Iterator[list[str]]:
     """Yield the rows of a sheet of saved values, and then warn in `notes` about errors and formulas without one."""
     from openpyxl.cell.read_only import EMPTY_CELL
 
-    count, first = 0, ""
+    count = 0
+    first = ""
     formulas = enumerate(_read_formulas(file, sheet.title))
     for index, row in enumerate(sheet.rows):
         values = [cell.value for cell in row]
@@ -43,7 +44,8 @@ def read_cells(file: Path, sheet: Any, notes: list[str]) -> Iterator[list[str]]:
         texts = list(map(_convert_cell, row, values))
         for cell, text in zip(row, texts, strict=True):
             if isinstance(text, TypedCell) and not text:
-                count, first = count + 1, first or cell.coordinate
+                count = count + 1
+                first = first or cell.coordinate
         yield texts
     if count:
         notes.append(
@@ -66,7 +68,8 @@ def _convert_cell(cell: Any, value: Any) -> str:
     if value is None or cell.data_type == "s":
         return _format_cell(cell)
     text = TypedCell(_format_cell(cell))
-    text.value, text.number_format = value, cell.number_format
+    text.value = value
+    text.number_format = cell.number_format
     return text
 
 

@@ -19,7 +19,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat, load_ssh_public_key
 
-KEY_HEADER, TIME_HEADER, SIGNATURE_HEADER = b"flwr-public-key", b"flwr-timestamp", b"flwr-signature"
+KEY_HEADER = b"flwr-public-key"
+TIME_HEADER = b"flwr-timestamp"
+SIGNATURE_HEADER = b"flwr-signature"
 OLDEST, AHEAD = 305.0, 5.0  # allowed age and lead of a timestamp in seconds, as in Flower
 LOOK_SECONDS = 1.0  # interval between scans of the folder
 MAX_FILE = 16 << 10  # maximum bytes of a public key file
@@ -65,7 +67,8 @@ class Admitted:
         if not len(encoded_key) == len(signed_at) == len(signature) == 1:
             raise NotAdmitted("unsigned", 401)
         try:
-            key, signed = b64decode(encoded_key[0], validate=True), b64decode(signature[0], validate=True)
+            key = b64decode(encoded_key[0], validate=True)
+            signed = b64decode(signature[0], validate=True)
             age = (datetime.now(UTC) - datetime.fromisoformat(signed_at[0].decode("ascii"))).total_seconds()
         except (binascii.Error, ValueError, TypeError, OverflowError):  # TypeError: no time zone
             raise NotAdmitted("unreadable_signature", 401) from None

@@ -72,7 +72,8 @@ def parse_bindings(
         raise EdgeError("--env: given twice for one name; put several environments in one dict")
     code = {name: entry for name, (entry,) in environments.items()}, _parse_code("--tools", tools, "FILE.py")
     files = _parse_paths("--unlabelled", unlabelled), _parse_paths("--questions", questions)
-    private, shared = _parse_paths("--data", data), _parse_paths("--public", public)
+    private = _parse_paths("--data", data)
+    shared = _parse_paths("--public", public)
     if both := private.keys() & shared.keys():
         raise EdgeError(f"--public and --data both name the rows of {min(both)!r}; give one of them")
     return Bindings(private | shared, _parse_paths("--test", test), functions, *files, writers, *code, shared)

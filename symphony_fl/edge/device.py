@@ -156,7 +156,8 @@ def up(
     folder = private_folder(device.folder)
     for line in check(folder, needs):
         say(line)
-    did, (_, public) = identity(folder), node_key(folder)
+    did = identity(folder)
+    _, public = node_key(folder)
     say(f"agent {device.number}: {did}")
     if device.superlink and not device.insecure:
         say(f"public key for admitting this device to the network: {public}")

@@ -17,7 +17,9 @@ import sys
 from pathlib import Path
 
 MAGIC = b"SFL1"
-OK, ERROR, HEALTH = "ok", "error", "health"
+OK = "ok"
+ERROR = "error"
+HEALTH = "health"
 MAX_WORD = 64  # bytes
 MAX_BODY = 1 << 30  # bytes; fits a message with an adapter of 100 M parameters
 MAX_PATH = 100  # bytes of a socket path; systems allow 104 to 108

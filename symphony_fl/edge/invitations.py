@@ -30,8 +30,10 @@ from symphony_fl.refusals import Refusal
 from symphony_fl.storage.folders import write_atomically
 from symphony_fl.storage.private import EdgeError, private_folder
 
-AUTHORITY_PATH, JOIN_PATH = "/v1/join/authority", "/v1/join"
-FOLDER, AUTHORITY = "invitations", "network.pem"
+AUTHORITY_PATH = "/v1/join/authority"
+JOIN_PATH = "/v1/join"
+FOLDER = "invitations"
+AUTHORITY = "network.pem"
 NUMBER = "number"  # in a device's folder: that of its last invitation to a run
 ACTIVE_RUN = "active-run"  # in the device's folder: the name of the run to resume
 PEERS_PREFIX = "peers."  # marks an invitation to a run of `symphony train --peers`
@@ -134,7 +136,8 @@ class Invitations:
 
     def __init__(self, network: Path, authority: bytes) -> None:
         self.authority = authority
-        self._folder, self._nodes = private_folder(network / FOLDER), network / "nodes"
+        self._folder = private_folder(network / FOLDER)
+        self._nodes = network / "nodes"
         # `invite` reads this copy, since the CA may be the operator's own.
         write_atomically(self._folder / AUTHORITY, authority)
 
@@ -150,7 +153,8 @@ class Invitations:
         """
         try:
             asked = json.loads(body)
-            token, key = asked["token"].encode("ascii"), asked["key"].encode("ascii")
+            token = asked["token"].encode("ascii")
+            key = asked["key"].encode("ascii")
         except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
             raise NotInvited("malformed_invitation") from None
         if len(key) > MAX_FILE or read_key(key) is None:
@@ -182,7 +186,8 @@ def join(invitation: Invitation, device: Path, public_key: Path) -> Path:
     EdgeError
         The network is unreachable, does not match the invitation, or rejects it.
     """
-    authority, joined = device / AUTHORITY, device / "joined"
+    authority = device / AUTHORITY
+    joined = device / "joined"
     if joined.exists() and joined.read_text() == str(invitation):
         return authority
     url = f"https://{invitation.superlink}"

@@ -33,7 +33,9 @@ from symphony_fl.storage.folders import read_file, write_atomically
 from symphony_fl.storage.private import EdgeError, private_file
 
 YEARS = 10 * 365  # validity of a network's certificates, in days
-CA, CERTIFICATE, KEY = "ca.pem", "server.pem", "server.key"
+CA = "ca.pem"
+CERTIFICATE = "server.pem"
+KEY = "server.key"
 
 
 def identity(folder: Path) -> str:
@@ -56,7 +58,8 @@ def node_key(folder: Path) -> tuple[Path, Path]:
     EdgeError
         The private key is readable by others, is corrupt, or does not match the public key.
     """
-    private, public = folder / "node.key", folder / "node.pub"
+    private = folder / "node.key"
+    public = folder / "node.pub"
     if os.path.lexists(public) and not os.path.lexists(private):
         raise EdgeError(
             f"{private}: missing, but its public key {public.name} exists; restore it, or remove "
@@ -140,7 +143,8 @@ def _read_bytes(path: Path) -> bytes:
 
 def _generate_certificates(paths: tuple[Path, Path, Path], names: Sequence[str]) -> None:
     """Write a new CA certificate, a server certificate for the hosts `names` and the server's key to `paths`."""
-    authority, server = ec.generate_private_key(ec.SECP256R1()), ec.generate_private_key(ec.SECP256R1())
+    authority = ec.generate_private_key(ec.SECP256R1())
+    server = ec.generate_private_key(ec.SECP256R1())
     issuer = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "Symphony-FL network")])
     root = (
         _start_certificate(issuer, authority, issuer, authority)

@@ -47,7 +47,10 @@ class Lobby:
     """The founder's side, for the run `name` with the recipe `draft`. `say` receives lines for the user."""
 
     def __init__(self, operator_key: bytes, name: str, draft: Recipe, say: Callable[[str], None]) -> None:
-        self._key, self._name, self._draft, self._say = operator_key, name, draft, say
+        self._key = operator_key
+        self._name = name
+        self._draft = draft
+        self._say = say
         self._run = hash_run(name, draft.identity)
         self._manifest = seal_manifest(
             operator_key, self._run, Manifest(name, draft.to_json(), [], hash_blob(b""))
@@ -105,7 +108,8 @@ class Lobby:
             > MAX_LABELS
         ):
             raise Oversized("too many labels")
-        self._keys[member], self._labels[member] = did, labels
+        self._keys[member] = did
+        self._labels[member] = labels
         added = f" and adds the labels {', '.join(map(repr, labels))}" if labels else ""
         self._say(f"member {member} accepted{added}; {len(self._labels)} of {self._draft.agents} are ready")
         self._changed.notify_all()
@@ -140,7 +144,8 @@ def await_start(joiner: Joiner, labels: Sequence[str], members: int, say: Callab
 
     The founder is silent while it loads its model. Raises JoinError after a rejection, or `LOAD_SECONDS` of silence.
     """
-    shown, contact = "", time.monotonic()
+    shown = ""
+    contact = time.monotonic()
     while True:
         try:
             if (manifest := joiner.fetch_manifest()).keys:

@@ -46,8 +46,10 @@ class OperatedRun:
         state = read_autonomous_state(folder)
         if state is None:
             raise EdgeError(f"{folder}: is not an autonomous run that has started; see `symphony runs`")
-        self.folder, self.state = folder, state
-        self.recipe, self.name = load_recipe(str(folder / RECIPE)), read_run_name(folder)
+        self.folder = folder
+        self.state = state
+        self.recipe = load_recipe(str(folder / RECIPE))
+        self.name = read_run_name(folder)
         self._key = load_operator_key(folder)
         operator = did_from_public_key(public_key_of(self._key))
         self.log = MemberLog(
@@ -173,10 +175,8 @@ def start_run(recipe: Recipe, folder: Path, device: Path, *, is_member: bool = F
     first = ask_device(device, request)
     if not is_member:
         prepare_folder(recipe, folder)
-    key, deadline = (
-        load_operator_key(folder),
-        time.time() + recipe.strategy.seconds if recipe.strategy.seconds else None,
-    )
+    key = load_operator_key(folder)
+    deadline = time.time() + recipe.strategy.seconds if recipe.strategy.seconds else None
     manifest = Manifest(
         name,
         recipe.to_json(),

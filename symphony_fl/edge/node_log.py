@@ -15,7 +15,8 @@ _REASON = re.compile(r"Exit Code: (\d+)\n(.+?)(?:\n\s*\n|\Z)", re.DOTALL)
 _ROUTINE_LINE = re.compile(r"^(INFO|DEBUG|WARNING)\s*:")
 NO_CONNECTION = 305  # Flower's exit code
 LOOK_SECONDS = 2.0
-TRIED, CONNECTED = "Connection attempt failed", ("SuperNode ID", "Connection successful after")
+TRIED = "Connection attempt failed"
+CONNECTED = ("SuperNode ID", "Connection successful after")
 CAUSES = {
     # Substring of Flower's message -> the cause and its remedy.
     "[code: 2004]": (
@@ -44,7 +45,9 @@ class Connection:
     """
 
     def __init__(self, log: Path, superlink: str, say: Callable[[str], None]) -> None:
-        self._log, self._superlink, self._say = log, superlink, say
+        self._log = log
+        self._superlink = superlink
+        self._say = say
         self._next_check = 0.0
         self._connected: bool | None = None
 
@@ -66,7 +69,8 @@ class Connection:
 def is_connected(text: str) -> bool | None:
     """Return whether the end of a node's log shows it as connected, or None if it is inconclusive."""
     since_start = text.rpartition(START)[2]
-    tried, connected = since_start.rfind(TRIED), max(map(since_start.rfind, CONNECTED))
+    tried = since_start.rfind(TRIED)
+    connected = max(map(since_start.rfind, CONNECTED))
     return None if tried == connected else connected > tried
 
 
@@ -76,7 +80,8 @@ def why_node_ended(tail: str) -> str:
     match = _REASON.search(since_start)
     if match is None:
         return last_words(since_start)
-    code, message = int(match[1]), " ".join(match[2].split())
+    code = int(match[1])
+    message = " ".join(match[2].split())
     if code == NO_CONNECTION:
         why = next((why for word, why in CAUSES.items() if word in message), message[:LONGEST])
         return f"cannot connect to the SuperLink (Flower's exit code {code}): {why}"

@@ -23,7 +23,9 @@ class Notices:
     def __init__(
         self, read_health: Callable[[], Mapping[str, Any] | None], log: Path, say: Callable[[str], None]
     ) -> None:
-        self._read_health, self._log, self._say = read_health, log, say
+        self._read_health = read_health
+        self._log = log
+        self._say = say
         self._shown: dict[str, str] = {}
         self._due = 0.0
 
@@ -36,7 +38,8 @@ class Notices:
 
     def report(self, health: Mapping[str, Any]) -> None:
         """Report each change in the agent's problem, notice, port mapping or run membership, and a problem's end."""
-        problem, progress = health.get("problem"), health.get("autonomous") or {}
+        problem = health.get("problem")
+        progress = health.get("autonomous") or {}
         lines = {
             "problem": f"warning: {problem}; see {self._log}" if problem else "",
             "notice": health.get("notice", ""),

@@ -5,13 +5,14 @@ from __future__ import annotations
 import errno
 import sqlite3
 
-DISK, FILES, MEMORY = "the disk is full", "a file cannot be read or written", "out of memory"
-DATA, MODEL, STATE = (
-    "its data or reward code cannot be used",
-    "the model fails",
-    "its stored state cannot be used",
-)
-SETTINGS, OTHER = "it rejects the run's settings", "an unexpected error"
+DISK = "the disk is full"
+FILES = "a file cannot be read or written"
+MEMORY = "out of memory"
+DATA = "its data or reward code cannot be used"
+MODEL = "the model fails"
+STATE = "its stored state cannot be used"
+SETTINGS = "it rejects the run's settings"
+OTHER = "an unexpected error"
 STALE_DATA = "a changed data file is invalid, so the last good rows are used"
 KINDS = (DISK, FILES, MEMORY, DATA, MODEL, STATE, SETTINGS, OTHER, STALE_DATA)
 
@@ -36,7 +37,8 @@ def classify_failure(error: BaseException) -> str:
 
     A full disk wins, then the innermost cause of a known class. `OTHER` is the default.
     """
-    kind, cause = OTHER, error
+    kind = OTHER
+    cause = error
     for _ in range(16):
         if isinstance(cause, OSError) and cause.errno in (errno.ENOSPC, errno.EDQUOT):
             return DISK

@@ -124,12 +124,11 @@ def run_status(folder: Path) -> list[AgentStatus]:
     if state := read_autonomous_state(folder):
         for agent_id, agent_state in state.agents.items():
             agent = agents.setdefault(agent_id, AgentStatus(agent_id))
-            agent.seen, agent.round = agent_state.contact or agent.seen, agent_state.round
-            agent.phase, agent.backlog, agent.dropped = (
-                agent_state.describe(),
-                agent_state.backlog,
-                agent_state.dropped,
-            )
+            agent.seen = agent_state.contact or agent.seen
+            agent.round = agent_state.round
+            agent.phase = agent_state.describe()
+            agent.backlog = agent_state.backlog
+            agent.dropped = agent_state.dropped
     return [agents[agent_id] for agent_id in sorted(agents)]
 
 

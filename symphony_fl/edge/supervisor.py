@@ -153,7 +153,9 @@ class Supervisor:
             )
             return
         unit.starts += 1
-        unit.started, unit.silent, unit.seen = now, 0, False
+        unit.started = now
+        unit.silent = 0
+        unit.seen = False
 
     def _schedule_restart(self, unit: Unit, now: float) -> float:
         """Schedule the unit's restart with exponential backoff, and return the delay in seconds."""
@@ -218,7 +220,8 @@ class Supervisor:
             if program.healthy is None:
                 continue
             if program.healthy():
-                unit.seen, unit.silent = True, 0
+                unit.seen = True
+                unit.silent = 0
             elif unit.seen or now - unit.started > unit.grace:
                 unit.silent += 1
                 if unit.silent >= 3:

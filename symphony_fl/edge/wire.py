@@ -20,7 +20,8 @@ MAX_HEAD = 16 << 10  # bytes of a request's line and headers
 STALL_SECONDS = 30.0  # timeout for a read or write without progress
 GRACE_SECONDS, SLOWEST = 30.0, 4096.0  # a body's base timeout, and minimum bytes per second
 # Limits for draining a rejected request, so that its sender can read the error.
-LINGER_SECONDS, LINGER_BYTES = 1.0, 1 << 20
+LINGER_SECONDS = 1.0
+LINGER_BYTES = 1 << 20
 STRANGERS, STRANGERS_EACH = 256, 32  # unauthenticated connections: in total, and per address
 KNOWN_EACH = 64  # connections per admitted key
 SAY_SECONDS = 10.0  # minimum interval between log lines for one reason
@@ -73,7 +74,8 @@ class Wire:
         """
         if self.state.they_are_waiting_for_100_continue:
             await self.send(h11.InformationalResponse(status_code=100, headers=[]))
-        began, count = time.monotonic(), 0
+        began = time.monotonic()
+        count = 0
         while True:
             try:
                 async with asyncio.timeout(STALL_SECONDS):

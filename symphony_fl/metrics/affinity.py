@@ -44,7 +44,8 @@ def wilson(counts: Counts, z: float = 1.96) -> Capability:
     ValueError
         Not 0 <= solved <= attempts, or ``z`` is not above 0.
     """
-    attempts, solved = counts.attempts, counts.solved
+    attempts = counts.attempts
+    solved = counts.solved
     if not 0 <= solved <= attempts or not math.isfinite(attempts):
         raise ValueError(
             f"counts: solved = {solved} of attempts = {attempts}, must be 0 <= solved <= attempts"

@@ -17,7 +17,8 @@ _REASONS = {
 
 def summarize_cohorts(history: History, agents: Mapping[str, Sequence[int]]) -> dict[str, Any]:
     """Return the result's items about the `agents` of each model, and the counts of solutions."""
-    sent, last = history.total("bytes/sent"), max(history.rounds("evaluate"), default=0)
+    sent = history.total("bytes/sent")
+    last = max(history.rounds("evaluate"), default=0)
     cohorts: dict[str, dict[str, Any]] = {}
     for model, members in agents.items():
         cohorts[model] = {"agents": members, "bytes_sent": fmean(sent.get(one, 0.0) for one in members)}
@@ -46,7 +47,8 @@ def describe_cohorts(result: Mapping[str, Any]) -> list[tuple[str, str]]:
 
 def list_cohort_warnings(result: Mapping[str, Any]) -> list[str]:
     """Return warnings about a cohort that got worse, which the mean can hide, and about dropped solutions."""
-    cohorts, counts = result.get("cohorts", {}), result.get("solutions", {})
+    cohorts = result.get("cohorts", {})
+    counts = result.get("solutions", {})
     return [
         f"worse than at the start: {model} fell from {one['before']:.3f} to {one['after']:.3f}"
         for model, one in cohorts.items()

@@ -9,7 +9,8 @@ LOSS_FACTOR, LOSS_MARGIN = (
     1.5,
     0.5,
 )  # above the loss per token at the start
-LOSS_ROUNDS, SIGNAL_ROUNDS = 2, 3
+LOSS_ROUNDS = 2
+SIGNAL_ROUNDS = 3
 MIN_SIGNAL = 0.25  # share of the groups with unequal rewards, from which a round had a learning signal
 
 

@@ -139,10 +139,12 @@ class History:
 
         Calls with rising rounds are incremental.
         """
-        rounds, end = self._rounds["bytes"], math.inf if up_to is None else up_to
+        rounds = self._rounds["bytes"]
+        end = math.inf if up_to is None else up_to
         start, sums = self._totals.get(metric, (-1, {}))
         if start > end:
-            start, sums = -1, {}
+            start = -1
+            sums = {}
         for round in rounds[bisect_right(rounds, start) : bisect_right(rounds, end)]:
             for event in self.events("bytes", round):
                 sums[event.agent] = sums.get(event.agent, 0.0) + event.metrics.get(metric, 0.0)
@@ -189,7 +191,8 @@ class History:
         final = list(self.events("evaluate", last))
         scored = self.list_scored(last)
         trained = self.rounds("train")
-        sent, received = self.total("bytes/sent"), self.total("bytes/received")
+        sent = self.total("bytes/sent")
+        received = self.total("bytes/received")
         local_rounds = self.own_rounds()
         pace = (
             {
@@ -257,7 +260,8 @@ def mcnemar(before: str, after: str) -> dict[str, float]:
     gained + lost fair coins is.
     """
     pairs = list(zip(before, after, strict=True))
-    gained, lost = pairs.count(("0", "1")), pairs.count(("1", "0"))
+    gained = pairs.count(("0", "1"))
+    lost = pairs.count(("1", "0"))
     changed = gained + lost
     if changed > 1000:  # the sum of integers below would take minutes for a large test file
         from scipy.special import bdtr

@@ -49,7 +49,8 @@ def accuracy_by_level(tasks: Sequence[Task], solved: Sequence[str]) -> dict[int,
 
 def cosine(a: np.ndarray, b: np.ndarray) -> float | None:
     """Return the cosine of two vectors [P], in [-1, 1]; None if either is zero."""
-    first, second = a.astype(np.float64), b.astype(np.float64)
+    first = a.astype(np.float64)
+    second = b.astype(np.float64)
     norms = float(np.linalg.norm(first) * np.linalg.norm(second))
     if norms == 0.0:
         return None
@@ -97,7 +98,8 @@ def samples_to_share(curve: Curve, share: float) -> float | None:
 
     The curve is interpolated linearly between evaluations. Return None if it does not end above its start.
     """
-    first, last = curve[0][1], curve[-1][1]
+    first = curve[0][1]
+    last = curve[-1][1]
     if last <= first:
         return None
     level = first + share * (last - first)
@@ -109,7 +111,8 @@ def samples_to_share(curve: Curve, share: float) -> float | None:
 
 def worst_drop(curve: Curve) -> float:
     """Return the largest fall below an earlier value, at least 0: max over s < t of y[s] - y[t]."""
-    best, worst = curve[0][1], 0.0
+    best = curve[0][1]
+    worst = 0.0
     for _, value in curve:
         best = max(best, value)
         worst = max(worst, best - value)

@@ -22,7 +22,8 @@ def describe_regressions(result: Mapping[str, Any]) -> list[str]:
         del measures["accuracy"]
     lines = []
     for key, name in measures.items():
-        before, after = result.get(f"{key}_before"), result.get(f"{key}_after")
+        before = result.get(f"{key}_before")
+        after = result.get(f"{key}_after")
         if before is not None and after is not None and round(after, 3) < round(before, 3):
             fix = "; train on its rows and the new ones together" if key == "earlier" else ""
             lines.append(f"worse than at the start: {name} fell from {before:.3f} to {after:.3f}{fix}")

@@ -68,7 +68,9 @@ def paired_by_row(
     from scipy.special import stdtrit
 
     differences_SR = np.array([values[seed] for seed in seeds]) - np.array([others[seed] for seed in seeds])
-    (count, rows), by_seed, by_row = differences_SR.shape, differences_SR.mean(1), differences_SR.mean(0)
+    count, rows = differences_SR.shape
+    by_seed = differences_SR.mean(1)
+    by_row = differences_SR.mean(0)
     terms = [(by_row.var(ddof=1) / rows, rows - 1)]  # shares of the variance, with their degrees of freedom
     if count > 1:
         freedom = (count - 1) * (rows - 1)

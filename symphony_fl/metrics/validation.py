@@ -39,13 +39,18 @@ def count_stale_validations(points: Sequence[Mapping[str, float]]) -> int:
 
     An improvement must exceed `MIN_GAIN` of the best loss, or of the reward gained since the first validation.
     """
-    stale, first, reward, loss = 0, None, None, None
+    stale = 0
+    first = None
+    reward = None
+    loss = None
     for point in points:
         stale += 1
         if "reward" in point:
             first = point["reward"] if first is None else first
             if reward is None or point["reward"] > reward + MIN_GAIN * (reward - first):
-                stale, reward = 0, point["reward"]
+                stale = 0
+                reward = point["reward"]
         if "loss" in point and (loss is None or point["loss"] < (1 - MIN_GAIN) * loss):
-            stale, loss = 0, point["loss"]
+            stale = 0
+            loss = point["loss"]
     return stale

@@ -125,12 +125,14 @@ class AnswerReader:
         self, policy: Policy, prompt: Prompt, labels: list[str], tokens: int | None = None
     ) -> dict[str, float]:
         """Return the log-probability of each label as the reply, or of its first `tokens`."""
-        base, forward = policy.base, policy.forward(train=False)
+        base = policy.base
+        forward = policy.forward(train=False)
         pairs = [(prompt, format_target(base.tokenizer, prompt, label)) for label in labels]
         rows = encoded(base.tokenizer, pairs, base.device, end_ids=find_reply_end(base, self._form))
         if base.context and not tokens:  # the prompt fits with `max_new_tokens`, which a label may exceed
             tokens = base.context - rows.prompt_ids.shape[1]
-        ids, mask = rows.completion_ids[:, :tokens], rows.completion_mask[:, :tokens]
+        ids = rows.completion_ids[:, :tokens]
+        mask = rows.completion_mask[:, :tokens]
         rows = replace(rows, completion_ids=ids, completion_mask=mask)
         with torch.no_grad():
             totals = torch.cat([part.logprobs(forward).sum(1) for part in rows.split(forward, "score")])

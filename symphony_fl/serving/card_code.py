@@ -165,13 +165,15 @@ def describe_skill(recipe: Recipe, name: str) -> dict[str, Any]:
         task = requested_task(skill, _PLACEHOLDER) if isinstance(skill, TextSkill) else None
     task = task or skill.generate(np.random.default_rng(0))
     form: dict[str, Any] = {}
-    text, stops = task.prompt, skill.stop
+    text = task.prompt
+    stops = skill.stop
     if recipe.tasks.prompt == "chat":
         assert isinstance(skill, ChatSkill)
         messages = skill.chat(task)
         systems = [recipe.tasks.system, *(one["content"] for one in messages if one["role"] == "system")]
         form["system"] = "\n\n".join(dict.fromkeys(filter(None, systems)))
-        text, stops = messages[-1]["content"], skill.chat_stop if isinstance(skill, PromptAnswer) else ()
+        text = messages[-1]["content"]
+        stops = skill.chat_stop if isinstance(skill, PromptAnswer) else ()
         template = load_text_model(recipe.model.name, recipe.model.revision).tokenizer.chat_template
         if isinstance(skill, PromptAnswer) and skill.skips_reasoning and THINK_START in str(template):
             form["skips_reasoning"] = True

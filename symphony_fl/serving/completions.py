@@ -122,17 +122,16 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
     )
     ends = {tokenizer.eos_token_id, *policy.base.end_ids}
     completions: list[list[Completion]] = [[] for _ in jobs]
-    confidences, lengths = rollout.confidences(), rollout.prompt_mask.sum(dim=1).tolist()
+    confidences = rollout.confidences()
+    lengths = rollout.prompt_mask.sum(dim=1).tolist()
     for row, ((index, _), ids) in enumerate(zip(rows, rollout.list_completion_ids(), strict=True)):
         job, text, replaced = jobs[index], rollout.texts[row], False
         truncated = not (ids[-1] in ends or is_stopped(decode(ids), job.prompt.stop))
         if job.reader is not None and index not in late:
             prediction = job.reader.read(policy, job.prompt, text, confidences[row])
-            text, replaced, confidences[row] = (
-                prediction.answer,
-                prediction.replaced,
-                prediction.confidence or 0.0,
-            )
+            text = prediction.answer
+            replaced = prediction.replaced
+            confidences[row] = prediction.confidence or 0.0
         completions[index].append(Completion(text, 0 if replaced else len(ids), truncated, replaced))
     return [
         None if index in late else Reply(tuple(completions[index]), confidences[row], lengths[row])

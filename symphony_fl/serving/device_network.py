@@ -27,9 +27,11 @@ class LiveRun(FinishedRun):
     """
 
     def __init__(self, device: Path, home: Path) -> None:
-        self._device, self._home = device, home
+        self._device = device
+        self._home = home
         self._society = DeviceSociety(device)
-        names, status = self._society.skills, health(device) or {}
+        names = self._society.skills
+        status = health(device) or {}
         self.folder = device / "homes" / str(status.get("run"))
         self.recipe = read_device_recipe(device, self.folder.name)
         if not SKILLS.keys() >= set(names):

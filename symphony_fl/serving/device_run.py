@@ -36,7 +36,8 @@ class DeviceRun(FinishedRun):
     """
 
     def __init__(self, device: Path, name: str = "") -> None:
-        runs, continued = _list_exports(device / "homes"), _list_exports(device / SELF_PLAY)
+        runs = _list_exports(device / "homes")
+        continued = _list_exports(device / SELF_PLAY)
         folders = {SELF_PLAY: continued[-1]} if continued else {}
         folders |= {folder.name: folder for folder in [*continued, *runs]}
         if not folders:

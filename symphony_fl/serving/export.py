@@ -89,12 +89,11 @@ def export(
         The path already exists.
     """
     if isinstance(run, DeviceRun):
-        title, origin = (
-            "A device's adapter, trained alone after" if run.is_self_play else "A device's adapter from",
-            f"Made by Symphony-FL {__version__}, recipe `{run.recipe.digest}`.",
-        )
+        title = "A device's adapter, trained alone after" if run.is_self_play else "A device's adapter from"
+        origin = f"Made by Symphony-FL {__version__}, recipe `{run.recipe.digest}`."
     else:
-        title, origin = f"Agent {agent.number} of", _describe_results(run, agent)
+        title = f"Agent {agent.number} of"
+        origin = _describe_results(run, agent)
     source = agent.home / ADAPTER
     if last and (agent.home / LAST_ADAPTER).is_dir():
         source = agent.home / LAST_ADAPTER
@@ -116,7 +115,8 @@ def export_checkpoint(
     recipe = restore_cohort(load_recipe(str(run / "recipe.json")), home_folder(run, agent))
     adapter, round = read_committed_adapter(home_folder(run, agent))
     if not last and (best := read_best_adapter(home_folder(run, agent))) is not None and best.round:
-        adapter, round = best.adapter, best.round
+        adapter = best.adapter
+        round = best.round
     install_sources(recipe)
     policy = recipe_policy(recipe, agent, plan_serving(recipe, Resources(at_once=1)))
     policy.initial(recipe.seed)  # draws the frozen factors

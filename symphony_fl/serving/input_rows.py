@@ -58,7 +58,8 @@ class RowRenderer:
         warn: Callable[[str], None] = lambda line: None,
     ) -> None:
         self._warn = cache(warn)
-        self._recipe, self._skill = recipe, skill
+        self._recipe = recipe
+        self._skill = skill
         self._reads_rows = isinstance(skill, PromptAnswer) and not skill.reads_source
         self.columns = self._choose_columns(names, sample, column)
         if self.columns.conversational and not (self._reads_rows and task_form(recipe).chat):
@@ -101,7 +102,8 @@ class RowRenderer:
         missing = [name for name in expected if not select_names(available, normalize_name(name))]
         if missing and not column:
             column = _find_substitute(names, missing, is_only_input=len(expected) == 1)
-        prompt, template = column or next(iter(expected), ""), skill.template if skill else ""
+        prompt = column or next(iter(expected), "")
+        template = skill.template if skill else ""
         if column and not select_names(available, normalize_name(column)):
             raise DataError(f"--prompt: no column {column!r}; the columns are {list_names(names)}")
         if any(is_conversation(get_cell(row, prompt)) for row in sample):

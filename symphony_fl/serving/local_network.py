@@ -140,7 +140,8 @@ class LocalNetwork:
 
         The virtual clock stands still while the model works.
         """
-        network, started = self._network, {}
+        network = self._network
+        started = {}
         self._renew()
         self._awarded.clear()
         self._beacons.clear()

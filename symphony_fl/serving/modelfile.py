@@ -34,7 +34,9 @@ def build_modelfile(recipe: Recipe, skill_name: str, report: Callable[[str], Non
     form = describe_skill(recipe, skill_name or (skill.name if skill else recipe.tasks.skills[0]))
     if skill is None:
         form |= {"before": "", "after": ""}
-    before, after, system = _quote(form["before"]), _quote(form["after"]), form.get("system", "")
+    before = _quote(form["before"])
+    after = _quote(form["after"])
+    system = form.get("system", "")
     stops = list(form["stop"])
     if recipe.tasks.prompt == "chat":
         template, end = _build_chat_template(recipe, system, before, after, "skips_reasoning" in form)
@@ -73,7 +75,8 @@ def _build_chat_template(
 
     `skips_reasoning` closes a reasoning block that the chat template opens, so that the model answers at once.
     """
-    model, form = load_text_model(recipe.model.name, recipe.model.revision), task_form(recipe)
+    model = load_text_model(recipe.model.name, recipe.model.revision)
+    form = task_form(recipe)
     start = model.tokenizer.bos_token if adds_bos(recipe) else ""  # Ollama's tokenizer adds it
 
     def split(*roles: str) -> list[str]:

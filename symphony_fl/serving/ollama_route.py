@@ -8,7 +8,9 @@ from pathlib import Path
 
 from symphony_fl.storage.folders import quote_path
 
-MODELFILE, GGUF_MODELFILE, GGUF = "Modelfile", "Modelfile-gguf", "model.gguf"
+MODELFILE = "Modelfile"
+GGUF_MODELFILE = "Modelfile-gguf"
+GGUF = "model.gguf"
 
 # The architectures and RoPE types for which Ollama 0.24's converter was compared with Transformers.
 _CONVERTED = {
@@ -31,7 +33,8 @@ def write_modelfiles(folder: Path, modelfile: str) -> None:
 def describe_route(folder: Path) -> list[str]:
     """Return notes with the commands that import the merged model in `folder` into Ollama."""
     config = json.loads((folder / "config.json").read_bytes())
-    architecture, scaling = config["architectures"][0], config.get("rope_scaling") or {}
+    architecture = config["architectures"][0]
+    scaling = config.get("rope_scaling") or {}
     gguf = [
         f"python llama.cpp/convert_hf_to_gguf.py {quote_path(folder)} --outtype f16 "
         f"--outfile {quote_path(folder / GGUF)}",

@@ -33,7 +33,8 @@ class Panels:
     """
 
     def __init__(self, network: LocalNetwork) -> None:
-        agents, skills = len(network.run.agents), [get_skill(name) for name in network.run.skills]
+        agents = len(network.run.agents)
+        skills = [get_skill(name) for name in network.run.skills]
         if agents < LEAST:
             raise RecipeError(f"--panel: the run has {agents} agents, but a panel needs at least {LEAST}")
         if all(isinstance(skill, ComputingSkill) and skill.computes_answer for skill in skills):

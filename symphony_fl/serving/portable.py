@@ -40,7 +40,8 @@ def save_tokenizer(recipe: Recipe, folder: Path) -> None:
     from transformers.models.auto.tokenization_auto import get_tokenizer_config
     from transformers.utils import cached_file
 
-    source, revision = _source(recipe.model.name), recipe.model.revision or "main"
+    source = _source(recipe.model.name)
+    revision = recipe.model.revision or "main"
     tokenizer = AutoTokenizer.from_pretrained(source, revision=revision, trust_remote_code=False)
     tokenizer.save_pretrained(folder, save_jinja_files=False)  # converters read the template from its JSON
     with suppress(OSError):  # most models have none
@@ -86,7 +87,8 @@ def add_legacy_config(recipe: Recipe, folder: Path) -> None:
 
 def _build_legacy_rope(config: dict[str, Any]) -> dict[str, Any]:
     """Translate `rope_parameters` to `rope_theta`, `rope_scaling` and their relatives; empty if it has no such form."""
-    rope, legacy = dict(config.get("rope_parameters") or {}), {}
+    rope = dict(config.get("rope_parameters") or {})
+    legacy = {}
     if config.get("model_type") in _LAYERED_ROPE and "full_attention" in rope:
         legacy["rope_local_base_freq"] = rope["sliding_attention"]["rope_theta"]
         rope = dict(rope["full_attention"])

@@ -30,7 +30,9 @@ from symphony_fl.serving.predictor import SAMPLE_ROWS, Prediction, Predictor
 
 CHUNK_ROWS = 128
 EPISODE = "episode"
-ANSWER, CONFIDENCE, UNREADABLE = "prediction", "confidence", "unreadable"
+ANSWER = "prediction"
+CONFIDENCE = "confidence"
+UNREADABLE = "unreadable"
 QUERY_COLUMNS = ("columns", "rows", "error")
 LISTED = 5  # reasons in a report, and rows per reason
 
@@ -154,7 +156,8 @@ def predict_file(
     *added, last = map(repr, (answer, confidence, *results))
     for line in (*notes, f"{renderer.describe()}; adding {', '.join(added)} and {last}"):
         report(line)
-    outcome, predictor = Outcome(), predictor.freeze()
+    outcome = Outcome()
+    predictor = predictor.freeze()
 
     def answer_rows(journal: Journal) -> Iterator[dict[str, Any]]:
         """Yield each row with its prediction and confidence, or None for both, updating `outcome` and `progress`.
@@ -288,7 +291,8 @@ def _survey_rows(rows: Iterator[SourceRow], source: str, suffix: str) -> Survey:
 
     `suffix` is the output file's. Raises DataError if no row is usable, or they exceed a limit or do not fit a sheet.
     """
-    survey, seen_names = Survey(), set[str]()
+    survey = Survey()
+    seen_names = set[str]()
     for chunk in _split_chunks(rows):
         survey.digests.append(_digest(chunk))
         for location, cells in chunk:

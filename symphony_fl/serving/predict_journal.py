@@ -22,13 +22,15 @@ class Journal:
     """An open journal of `rows` predictions, which must all be read before more are appended."""
 
     def __init__(self, stream: IO[bytes]) -> None:
-        self._stream, self.rows = stream, 0
+        self._stream = stream
+        self.rows = 0
         start = end = stream.tell()
         with suppress(
             ValueError, TypeError
         ):  # a crash leaves an incomplete line, whose row is answered again
             for _ in self.read():
-                self.rows, end = self.rows + 1, stream.tell()
+                self.rows = self.rows + 1
+                end = stream.tell()
         stream.truncate(end)
         stream.seek(start)
 
@@ -60,7 +62,8 @@ def open_journal(output: Path, fingerprint: Mapping[str, Any], *, overwrite: boo
     DataError
         Another process holds it, or it has another `fingerprint` and `overwrite` is not set.
     """
-    file, header = name_journal(output), _encode_line(fingerprint)
+    file = name_journal(output)
+    header = _encode_line(fingerprint)
     with open(file, "a+b", opener=private_opener) as stream:
         try:
             fcntl.flock(stream, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -78,7 +81,8 @@ def open_journal(output: Path, fingerprint: Mapping[str, Any], *, overwrite: boo
             stream.seek(0)
             stream.truncate()
             stream.write(header)
-        journal, is_complete = Journal(stream), False
+        journal = Journal(stream)
+        is_complete = False
         try:
             yield journal
             is_complete = True

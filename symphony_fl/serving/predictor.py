@@ -66,7 +66,8 @@ class Predictor:
         skill: str = "",
         resources: Resources | None = None,
     ) -> None:
-        self.recipe, self._adapter = recipe, adapter
+        self.recipe = recipe
+        self._adapter = adapter
         install_sources(recipe)
         selected = select_skill(recipe, skill)
         self.skill: TextSkill | None = (
@@ -132,7 +133,8 @@ class Predictor:
 
     def freeze(self) -> Predictor:
         """Return a copy that keeps the current adapter, even if a running device replaces its file."""
-        frozen, policy = copy.copy(self), self._load_policy()
+        frozen = copy.copy(self)
+        policy = self._load_policy()
         frozen._frozen = policy, policy.get().copy()  # noqa: SLF001
         return frozen
 
@@ -232,7 +234,8 @@ class Predictor:
             for index, text, confidence in zip(batch, rollout.texts, confidences, strict=True):
                 predictions[index] = reader.read(policy, prompts[index], text, confidence)
             for row, support in rollout.support.items():
-                index, ids = batch[row], rollout.completion_ids[row : row + 1]
+                index = batch[row]
+                ids = rollout.completion_ids[row : row + 1]
                 (written,) = decode_completions(policy.base.tokenizer, [prompts[index]], ids)
                 predictions[index] = replace(
                     predictions[index], completion=written, unsure=support < MIN_SUPPORT
@@ -296,7 +299,8 @@ def load(
         raise RecipeError(f"agent = {agent}: must be 0 to {len(finished.agents) - 1}")
     if inputs:
         chosen = finished.agents[agent]
-        recipe, adapter = replace_inputs(finished.select_recipe(chosen), inputs), chosen.home / ADAPTER
+        recipe = replace_inputs(finished.select_recipe(chosen), inputs)
+        adapter = chosen.home / ADAPTER
         return Predictor(recipe, adapter, skill=skill, resources=finished.resources)
     return Predictor.from_run(finished, finished.agents[agent], skill)
 

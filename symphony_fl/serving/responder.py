@@ -64,7 +64,8 @@ class Responder:
 
         A reply is None if the agent declines the question, misses its deadline or fails to generate.
         """
-        jobs, details = [], []
+        jobs = []
+        details = []
         for index, order in enumerate(orders):
             chat = order.question.chat or Chat()
             try:

@@ -50,8 +50,10 @@ def list_runs() -> list[RunSummary]:
 
 def summarize_run(folder: Path) -> RunSummary:
     """Summarize a run. Corrupt files leave their fields empty, so that one run cannot hide the others."""
-    recipe, result = _read_object(folder / RECIPE), _read_object(folder / "result.json")
-    model, skills = "", ()
+    recipe = _read_object(folder / RECIPE)
+    result = _read_object(folder / "result.json")
+    model = ""
+    skills = ()
     with suppress(LookupError, TypeError):
         model, skills = str(recipe["model"]["name"]), tuple(map(str, recipe["tasks"]["skills"]))  # type: ignore[assignment]
         model += "".join(f",{one['name']}" for one in recipe.get("cohorts", {"models": []})["models"])

@@ -38,7 +38,8 @@ def sample(run: FinishedRun, agent: RunAgent, per_skill: int) -> dict[str, list[
 
     The first `per_skill` tasks that fit the context are used.
     """
-    policy, longest = run.policy(agent), run.recipe.learner.max_new_tokens
+    policy = run.policy(agent)
+    longest = run.recipe.learner.max_new_tokens
     by_skill: dict[str, list[Task]] = defaultdict(list)
     for task in readable_tasks(held_out_tasks(run.recipe), policy.base, task_form(run.recipe), longest):
         if len(by_skill[task.skill]) < per_skill:

@@ -51,7 +51,8 @@ def count_confusions(rows: Sequence[Answered]) -> Counter[tuple[str, str]]:
 def score_labels(rows: Sequence[Answered]) -> dict[str, dict[str, float]]:
     """Return each gold label's rows, precision, recall and F1."""
     confusions = count_confusions(rows)
-    gold, predicted = Counter[str](), Counter[str]()
+    gold = Counter[str]()
+    predicted = Counter[str]()
     for (label, prediction), count in confusions.items():
         gold[label] += count
         predicted[prediction] += count

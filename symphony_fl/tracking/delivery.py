@@ -33,7 +33,9 @@ class SpoolDelivery:
     """
 
     def __init__(self, spool: Spool, uri: str, folder: Path) -> None:
-        self._spool, self._uri, self._folder = spool, uri, folder
+        self._spool = spool
+        self._uri = uri
+        self._folder = folder
         self._requested = self._done = 0  # delivery requests made and completed
         self._hurry = self._closing = False
         self._patient = True
@@ -70,7 +72,8 @@ class SpoolDelivery:
         delivery is abandoned after `HASTE_SECONDS`, because the user has stopped the run and is waiting.
         """
         with self._change:
-            self._closing, self._patient = True, patient
+            self._closing = True
+            self._patient = patient
             self._change.notify_all()
         self._thread.join(None if patient else HASTE_SECONDS)
         self._raise_failure()
@@ -89,7 +92,9 @@ class SpoolDelivery:
             while True:
                 with self._change:
                     self._change.wait_for(lambda: self._closing or self._requested > self._done)
-                    requested, closing, self._hurry = self._requested, self._closing, False
+                    requested = self._requested
+                    closing = self._closing
+                    self._hurry = False
                 self._deliver(closing)
                 with self._change:
                     self._done = requested

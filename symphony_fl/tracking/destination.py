@@ -18,8 +18,10 @@ from symphony_fl.environment import hide_password
 from symphony_fl.storage.event_files import event_files
 from symphony_fl.storage.folders import SQLITE, FolderError, default_tracking_uri, sqlite_file, write_json
 
-URI_VARIABLE, EXPERIMENT_VARIABLE = "MLFLOW_TRACKING_URI", "MLFLOW_EXPERIMENT_NAME"
-FILE, VERSION = "mlflow_environment.json", 1
+URI_VARIABLE = "MLFLOW_TRACKING_URI"
+EXPERIMENT_VARIABLE = "MLFLOW_EXPERIMENT_NAME"
+FILE = "mlflow_environment.json"
+VERSION = 1
 
 
 class Destination(NamedTuple):

@@ -73,7 +73,8 @@ def _create_reader(uri: str) -> MlflowClient:
 
 def _convert_run(run: Any) -> StoredRun:
     """Convert an MLflow `Run`. Its "rounds" tag, if any, overrides that parameter: a run may have been extended."""
-    info, data = run.info, run.data
+    info = run.info
+    data = run.data
     params = dict(data.params)
     if "rounds" in params:  # a resumed run may have been extended
         params["rounds"] = data.tags.get("rounds", params["rounds"])

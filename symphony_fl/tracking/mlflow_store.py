@@ -36,8 +36,10 @@ MAKE_SECONDS = 300.0  # timeout while another process creates the store, which t
 KEY = "symphony_key"  # tag that identifies an already created run
 # The experiment tag that selects MLflow's default view. Without it, MLflow opens on LLM traces, which few
 # runs have.
-KIND, TRAINING = "mlflow.experimentKind", "custom_model_development"
-TIMEOUT, RETRIES = "MLFLOW_HTTP_REQUEST_TIMEOUT", "MLFLOW_HTTP_REQUEST_MAX_RETRIES"
+KIND = "mlflow.experimentKind"
+TRAINING = "custom_model_development"
+TIMEOUT = "MLFLOW_HTTP_REQUEST_TIMEOUT"
+RETRIES = "MLFLOW_HTTP_REQUEST_MAX_RETRIES"
 PARAMS, METRICS = 100, 1000  # MLflow's limits per request
 # Client errors that are not the record's fault. A proxy answers 404 while its backend is down, and so does a
 # store that has lost the run.
@@ -171,7 +173,8 @@ class MLflowStore:
         if not folder.is_dir():
             self._record_rejection(entry, f"{folder} no longer exists")
             return
-        experiment, name = self._state["experiment"], entry["name"]
+        experiment = self._state["experiment"]
+        name = entry["name"]
         existing = client.search_logged_models([experiment], f"source_run_id = '{run}' AND name = '{name}'")
         model = (
             existing[0]

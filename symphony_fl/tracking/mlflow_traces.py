@@ -15,7 +15,8 @@ from symphony_fl.tracking.spool import Entry
 
 def log_trace(client: MlflowClient, experiment: str, run: str, entry: Entry) -> None:
     """Log a stored completion as a trace with one span per call. Its `key` makes a repetition harmless."""
-    trace, steps = f"tr-{entry['key']}", parse_transcript(entry["completion"])
+    trace = f"tr-{entry['key']}"
+    steps = parse_transcript(entry["completion"])
     request = "\n".join([entry["prompt"], *(text for role, text in steps if role == "user")])
     outcome = steps[-1][1] if steps else entry["completion"]
     parts = [("episode", "AGENT", request, outcome)]

@@ -18,17 +18,16 @@ from symphony_fl.storage.folders import EXPERIMENT as EXPERIMENT
 from symphony_fl.storage.folders import private_opener, write_atomically
 from symphony_fl.storage.versions import add_version, check_file_version, check_version
 
-ENTRIES, STATE = "tracking.jsonl", "tracking.json"
+ENTRIES = "tracking.jsonl"
+STATE = "tracking.json"
 MAX_PARAM = 500  # characters every MLflow store accepts
 PARENT = "parent"  # the parent run's name in records; agents' runs use their numbers
 KILLED = "KILLED"  # MLflow's word for a run that was stopped from outside
 
 # Prefixes of the lines that open runs, close one, and end the whole run.
-OPENS, CLOSES, LAST = (
-    (b'{"do":"create"', b'{"do":"resume"'),
-    b'{"do":"finish"',
-    b'{"do":"finish","run":"parent"',
-)
+OPENS = (b'{"do":"create"', b'{"do":"resume"')
+CLOSES = b'{"do":"finish"'
+LAST = b'{"do":"finish","run":"parent"'
 
 Entry = dict[str, Any]
 

@@ -91,7 +91,8 @@ def _batch_entries(waiting: Iterable[tuple[Entry, int]]) -> Iterator[tuple[list[
     for entry, size in waiting:
         if entries and (len(entries) == TOGETHER or not entry["do"] == entries[-1]["do"] == "metrics"):
             yield entries, sizes
-            entries, sizes = [], []
+            entries = []
+            sizes = []
         entries.append(entry)
         sizes.append(size)
     if entries:

@@ -11,7 +11,8 @@ PREFIX = "system/"
 
 def measure_system(folder: Path) -> dict[str, float]:
     """Return the CPU use since the thread's last call, the memory in use, and the space on the disk of `folder`."""
-    memory, disk = psutil.virtual_memory(), psutil.disk_usage(str(folder))
+    memory = psutil.virtual_memory()
+    disk = psutil.disk_usage(str(folder))
     metrics = {
         "cpu_utilization_percentage": psutil.cpu_percent(),
         "system_memory_usage_megabytes": (memory.total - memory.available) / 1e6,

@@ -27,7 +27,8 @@ class TensorBoardStore:
     """
 
     def __init__(self, folder: Path, state: dict[str, Any]) -> None:
-        self._folder, self._state = folder, state
+        self._folder = folder
+        self._state = state
         self._writers: dict[str, SummaryWriter] = {}
 
     def reach(self, patience: int) -> None:

@@ -289,7 +289,8 @@ class Tracker:
     @property
     def link(self) -> str:
         """The parent run in MLflow's page, from the `#` of its address on; empty until the store has been reached."""
-        parent, experiment = self.parent, self._spool.state.get("experiment", "")
+        parent = self.parent
+        experiment = self._spool.state.get("experiment", "")
         return f"#/experiments/{experiment}/runs/{parent}{TRAINING_VIEW}" if parent and experiment else ""
 
     @property
@@ -331,7 +332,8 @@ class Tracker:
 
     def _create(self, recipe: Recipe, run: str, experiment: str) -> None:
         """Queue the one record that creates the parent and child runs, with the recipe's parameters, data and tags."""
-        key, at = secrets.token_hex(8), _now()
+        key = secrets.token_hex(8)
+        at = _now()
         settings = flat_items(recipe.model_dump())
         for rows in recipe.tasks.rows:
             prefix = ROW_PARAMS + (f"{rows.name}." if len(recipe.tasks.rows) > 1 else "")

@@ -27,7 +27,8 @@ class WandbStore:
     """
 
     def __init__(self, folder: Path, state: dict[str, Any]) -> None:
-        self._folder, self._state = folder, state
+        self._folder = folder
+        self._state = state
         self._open: wandb.Run | None = None
         self._failed = False
 

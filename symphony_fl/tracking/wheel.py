@@ -26,7 +26,8 @@ def _is_package_file(path: Path) -> bool:
 @cache
 def pack_wheel() -> tuple[str, bytes]:
     """Return the file name and content of a wheel with the imported packages and the installed metadata."""
-    installed, root = distribution("symphony-fl"), Path(__file__).parents[2]
+    installed = distribution("symphony-fl")
+    root = Path(__file__).parents[2]
     stem = f"symphony_fl-{installed.version}"
     metadata = {name: text for name in _METADATA if (text := installed.read_text(name))}
     project = tomllib.loads(metadata.get(_PROJECT) or (root / "pyproject.toml").read_text(encoding="utf-8"))
@@ -36,7 +37,8 @@ def pack_wheel() -> tuple[str, bytes]:
         for path in sorted(file.relative_to(root) for file in (root / package).rglob("*") if file.is_file())
         if not any(part.startswith((".", "__pycache__")) for part in path.parts) and _is_package_file(path)
     } | {f"{stem}.dist-info/{name}": text.encode() for name, text in metadata.items()}
-    content, record = io.BytesIO(), io.StringIO()
+    content = io.BytesIO()
+    record = io.StringIO()
     with zipfile.ZipFile(content, "w") as archive:
         for name, data in files.items():
             digest = base64.urlsafe_b64encode(hashlib.sha256(data).digest()).rstrip(b"=").decode()

@@ -48,8 +48,10 @@ def select_benchmark_data(skills: Sequence[str], data: str, cache: Path) -> tupl
         raise SkillError(
             "needs one of the recipes gsm8k, nq, hotpotqa and text2sql; for your own data, use `symphony train`"
         )
-    skill, source = SQL_SKILL if is_sql else skills[0], Path(data).expanduser().resolve()
-    notes, held_out = [], HELD_OUT
+    skill = SQL_SKILL if is_sql else skills[0]
+    source = Path(data).expanduser().resolve()
+    notes = []
+    held_out = HELD_OUT
     if source.exists():
         name = skill if not is_sql else "spider" if (source / "tables.json").exists() else "bird"
         folder, splits = _cache_benchmark(name, source, cache)

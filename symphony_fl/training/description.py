@@ -24,7 +24,8 @@ def describe_plan(recipe: Recipe, model: TextModel, length: str, remarks: Sequen
     """Return report lines about the settings and the run's `length`, the `remarks`, and one rendered example."""
     from symphony_fl.learning.prompts.targets import format_target  # loads torch
 
-    rows, learner = recipe.tasks.rows[0], recipe.learner
+    rows = recipe.tasks.rows[0]
+    learner = recipe.learner
     skill = build_row_skill(recipe, rows)
     settings = {
         "metric": rows.metric + (f", {len(rows.labels)} labels" if rows.labels else ""),

@@ -105,7 +105,8 @@ def estimate_durations(recipe: Recipe, model: TextModel, *, on_devices: bool = F
 
 def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Durations:
     """Estimate a run's durations as if all agents had the recipe's selected model."""
-    learner, device = recipe.learner, chosen_device(recipe.model.device).partition(":")[0]
+    learner = recipe.learner
+    device = chosen_device(recipe.model.device).partition(":")[0]
     threads: float
     at_once = recipe.agents if on_devices else count_concurrent_agents(recipe, count_cores())
     if device == "cpu":
@@ -113,10 +114,8 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
         workers = at_once if on_devices else min(at_once, count_cores())
     else:
         cards = len(probe_hardware().select(recipe.model.device)) or 1
-        threads, workers = (
-            1.0,
-            at_once if on_devices else min(recipe.limits.at_once or cards, cards, recipe.agents),
-        )
+        threads = 1.0
+        workers = at_once if on_devices else min(recipe.limits.at_once or cards, cards, recipe.agents)
     speed = SPEEDS.get(device, SPEEDS["cuda"])
     parameters = count_parameters(recipe)
     token = 2 * parameters / (speed.flops * threads)
@@ -124,7 +123,8 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
     costs = get_source(recipe.tasks.rows[0]).adjust_costs(
         recipe, Costs(token, step, *_measure_lengths(recipe, model))
     )
-    sample, train = costs.sample, costs.train
+    sample = costs.sample
+    train = costs.train
     beams = max(1, recipe.tasks.rows[0].candidates)
 
     def evaluate(rows: int, lengths: Costs = costs) -> float:
@@ -133,7 +133,8 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
         copies = 1 if shares_adapter and not on_devices else recipe.agents
         return copies * 2 * lengths.sample(rows / 2, beams) / workers if rows else 0.0
 
-    supervised, group = getattr(learner, "supervised", 0), (learner.prompts, learner.samples)
+    supervised = getattr(learner, "supervised", 0)
+    group = (learner.prompts, learner.samples)
     reference = train(*group) / TRAINING_COST if learner.kl else 0.0
     update = train(*group) + reference + train(supervised)
     agent = learner.steps * (sample(*group) + learner.inner_epochs * update)
@@ -148,7 +149,8 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
     )
     if source := find_starting_source(recipe):
         once, per_round = source.estimate_proposer(recipe, costs)
-        fixed, agent = fixed + once, agent + per_round
+        fixed = fixed + once
+        agent = agent + per_round
     elif isinstance(recipe.selfplay, SelfPlayOptions):
         count = recipe.selfplay.most * learner.prompts
         agent += sample(count, learner.samples) + costs.prompt * (
@@ -156,7 +158,8 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
         )
     rows = len(build_row_skill(recipe, recipe.tasks.rows[0]).validation_tasks)
     if beams > 1:  # an untrained model's search rarely ends before the token limit
-        first, limit = rows + held_out, learner.max_new_tokens
+        first = rows + held_out
+        limit = learner.max_new_tokens
         fixed += evaluate(first, costs._replace(completion=limit, longest=limit)) - evaluate(first)
     return Durations(
         fixed,
@@ -202,7 +205,9 @@ def _measure_lengths(recipe: Recipe, model: TextModel) -> tuple[float, float, fl
     The last stands for a batch's longest: the targets' 90th percentile, or the token limit without targets.
     """
     options = recipe.tasks.rows[0].model_copy(update={"questions": ""})  # they may have no target to measure
-    skill, form, limit = build_row_skill(recipe, options), task_form(recipe), recipe.learner.max_new_tokens
+    skill = build_row_skill(recipe, options)
+    form = task_form(recipe)
+    limit = recipe.learner.max_new_tokens
     # The rows of a private plan are public stand-ins, and belong to no agent.
     indices = np.arange(len(skill.load_rows().examples)) if skill.is_protected else skill.own_rows
     rows = indices[:: math.ceil(len(indices) / SAMPLED_ROWS)]

@@ -56,7 +56,8 @@ def choose_length(
     """
     draws = count_draws(recipe)
     per_epoch = max(count_rows(recipe)) / draws if draws else 1
-    wanted, note = rounds or math.ceil((epochs or 1) * per_epoch), ""
+    wanted = rounds or math.ceil((epochs or 1) * per_epoch)
+    note = ""
     is_default = rounds is None and epochs is None
     if is_default and get_source(recipe.tasks.rows[0]).is_generated:
         wanted = GENERATED_ROUNDS
@@ -72,7 +73,8 @@ def choose_length(
 
     fitting = bisect_right(range(1, wanted + 1), 60 * PLANNED_SHARE * (cap or math.inf), key=estimate)
     chosen = rounds or max(fitting, 1)
-    steps, warning = recipe.learner.steps, ""
+    steps = recipe.learner.steps
+    warning = ""
     if minutes and fitting < min(needed, wanted):
         needed_minutes = math.ceil(estimate(needed) / (60 * PLANNED_SHARE))
         warning = (
@@ -80,7 +82,8 @@ def choose_length(
             f"needs {needed * steps}; set --minutes {needed_minutes}, or choose a smaller model"
         )
     if is_default and not minutes and fitting <= needed:
-        chosen, cap = needed, 0.0  # on a slow machine, any limit could cut off needed steps
+        chosen = needed
+        cap = 0.0  # on a slow machine, any limit could cut off needed steps
         if fitting < wanted:
             note = (
                 f"this job needs {needed * steps} steps per agent, so the run may exceed the default of "
@@ -110,7 +113,8 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
     """
     if recipe.open_ended:
         return f"open-ended, about {duration(durations.round)} per round"
-    sizes, draws = count_rows(recipe), recipe.rounds * count_draws(recipe)
+    sizes = count_rows(recipe)
+    draws = recipe.rounds * count_draws(recipe)
     total = duration(durations.estimate_total(recipe.rounds, recipe.tasks.validate_every))
     total += f", at most {recipe.limits.minutes:g} min" if recipe.limits.minutes else ""
     if get_source(recipe.tasks.rows[0]).is_generated:
@@ -122,9 +126,11 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
             f"an estimated {total}"
         )
     if recipe.tasks.order == "shuffled":
-        seen, qualifier = sum(min(size, draws) for size in sizes), ""
+        seen = sum(min(size, draws) for size in sizes)
+        qualifier = ""
     else:  # with replacement
-        seen, qualifier = round(sum(size * -math.expm1(-draws / size) for size in sizes)), "about "
+        seen = round(sum(size * -math.expm1(-draws / size) for size in sizes))
+        qualifier = "about "
     share = f"{seen / sum(sizes):.0%}" if seen >= sum(sizes) / 10 else f"{seen / sum(sizes):.1%}"
     epochs = f", {draws * len(sizes) / sum(sizes):.1f} epochs" if draws >= min(sizes) else ""
     return (
@@ -135,7 +141,8 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
 
 def count_needed_rounds(recipe: Recipe) -> int:
     """Return the rounds that give each agent the minimum of optimizer steps for the model, source and answers."""
-    steps, rows = recipe.learner.steps, recipe.tasks.rows[0]
+    steps = recipe.learner.steps
+    rows = recipe.tasks.rows[0]
     needed = max(choose_scale(recipe).min_steps, get_source(rows).min_steps)
     if targets := getattr(recipe.learner, "supervised", 0):
         wanted = TARGETS_PER_LABEL * len(rows.labels) / recipe.agents

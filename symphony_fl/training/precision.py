@@ -43,7 +43,8 @@ def choose_precision(
         placed = place_workers(replace_model_options(recipe, precision), tokens, accelerators)
         return estimate(precision) <= placed.memory
 
-    chosen, notes = next(filter(fits, candidates), candidates[0]), []
+    chosen = next(filter(fits, candidates), candidates[0])
+    notes = []
     if chosen.get("quantization") == "nf4":
         size = min(estimate(one) for one in candidates if one["quantization"] == "none")
         notes.append(

@@ -32,7 +32,8 @@ def add_privacy_overrides(
 
 def describe_privacy(recipe: Recipe, *, on_devices: bool) -> list[str]:
     """Return the plan's lines on the guarantee and its limits, or on the lack of one."""
-    options, rows = recipe.privacy, recipe.tasks.rows[0]
+    options = recipe.privacy
+    rows = recipe.tasks.rows[0]
     if rows.cells == "invented":
         return [
             f"{'privacy':<10} training uses made-up cells, so peers can learn only the schema and any --questions"

@@ -11,13 +11,13 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.model_metadata import read_model_metadata
 
 DEFAULT_PARAMETERS = 1e9  # if the hub serves no tensor shapes
-SMALL, LARGE = (
-    4e8,
-    7e9,
-)  # parameters up to which the tuned settings apply, and from which the published ones do
+SMALL = 4e8  # parameters up to which the tuned settings apply
+LARGE = 7e9  # parameters from which the published ones do
 LARGE_RATE_FACTOR = 0.05  # gives 2e-4 for targets and 2.5e-5 for GRPO
-MEDIUM, MEDIUM_TARGET_FACTOR = 1.7e9, 0.75  # measured on SQL
-SMALL_STEPS, LARGE_STEPS = 24, 100
+MEDIUM = 1.7e9
+MEDIUM_TARGET_FACTOR = 0.75  # measured on SQL
+SMALL_STEPS = 24
+LARGE_STEPS = 100
 
 
 @dataclass(frozen=True)

@@ -65,11 +65,7 @@ def plan_shared_task(
             )
         rows["test"] = own["test"]
     # With validation, each member would keep the adapter that suits its own rows best, instead of the shared one.
-    overrides = [
-        "strategy=autonomous",
-        *["tasks.validation=0"] * ("tasks.validation" not in keys),
-        *request.overrides,
-    ]
+    overrides = ["strategy=autonomous", "tasks.validation=0", *request.overrides]
     if "unlabelled" in own and not keys & {"selfplay", "selfplay.name"}:
         overrides.insert(0, "selfplay=votes")
     if spellings := {fold_label(label): label for label in reversed(list(labels))}:
@@ -146,8 +142,7 @@ def describe_task(recipe: Recipe) -> dict[str, str]:
     rows = recipe.tasks.rows[0]
     facts = {
         "model": name_model(recipe),
-        "task": f"{rows.name}, metric {rows.metric}"
-        + f", answers in column {rows.answer!r}" * bool(rows.answer),
+        "task": f"{rows.name}, metric {rows.metric}",
         "system": recipe.tasks.system and repr(recipe.tasks.system),
         "prompt": repr(rows.template) if rows.template else rows.prompt and f"column {rows.prompt!r}",
         "labels": ", ".join(map(repr, rows.labels)),
@@ -155,11 +150,15 @@ def describe_task(recipe: Recipe) -> dict[str, str]:
         "tools": ", ".join(filter(None, (rows.env, *rows.tools))),
         "run": f"{recipe.agents} members, "
         + ("until stopped" if recipe.open_ended else f"{recipe.rounds} rounds"),
-        "shared": "adapter updates and mean rewards"
-        + ", and answers to the members' requests" * recipe.requests
-        + ", and solutions of --public rows" * bool(recipe.cohorts.share)
-        + ". Rows stay here, but updates can reveal their content",
+        "shared": "adapter updates and mean rewards",
     }
+    if rows.answer:
+        facts["task"] += f", answers in column {rows.answer!r}"
+    if recipe.requests:
+        facts["shared"] += ", and answers to the members' requests"
+    if recipe.cohorts.share:
+        facts["shared"] += ", and solutions of --public rows"
+    facts["shared"] += ". Rows stay here, but updates can reveal their content"
     if "cells" in get_source(rows).own_options:
         facts["cells"] = _CELLS[rows.cells]
     if (privacy := recipe.privacy).epsilon:
@@ -172,7 +171,8 @@ def describe_task(recipe: Recipe) -> dict[str, str]:
 
 def differs_beyond_labels(draft: Recipe, final: Recipe) -> bool:
     """Return whether the recipes differ in more than the labels, their list in the template and the token limits."""
-    before, after = draft.tasks.rows[0], final.tasks.rows[0]
+    before = draft.tasks.rows[0]
+    after = final.tasks.rows[0]
     template = before.template.replace(escape(", ".join(before.labels)), escape(", ".join(after.labels)))
     expected = _change_rows(
         draft, labels=after.labels, template=template, max_new_tokens=after.max_new_tokens
@@ -195,7 +195,7 @@ def find_new_labels(local: Recipe) -> list[str]:
             try:
                 counts += _count_answers(rows, source, split)
             except DataError as error:
-                hint = "; the file needs the columns of the task above" * ("column" in str(error))
+                hint = "; the file needs the columns of the task above" if "column" in str(error) else ""
                 raise DataError(f"{error}{hint}") from None
     labels = {fold_label(label): label for label in rows.labels}
     for answer, count in counts.most_common():

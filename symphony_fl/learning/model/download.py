@@ -11,7 +11,8 @@ from symphony_fl.learning.model import smollm2
 from symphony_fl.learning.model.model_check import is_hub_model
 from symphony_fl.learning.model.modules.hub import NotDownloaded, explain_hub_error, find_snapshot
 
-WEIGHTS, INDEX = "model.safetensors", "model.safetensors.index.json"
+WEIGHTS = "model.safetensors"
+INDEX = "model.safetensors.index.json"
 REPORT_SECONDS = 5.0
 
 
@@ -26,7 +27,8 @@ def download_weights(name: str, revision: str, report: Callable[[str], None]) ->
         The message gives the cause and the fix.
     """
     if name == "smollm2":
-        name, revision = smollm2.REPOSITORY, smollm2.REVISION
+        name = smollm2.REPOSITORY
+        revision = smollm2.REVISION
     if not is_hub_model(name) or find_snapshot(name, revision, [WEIGHTS]):
         return
     from huggingface_hub import errors, hf_hub_download

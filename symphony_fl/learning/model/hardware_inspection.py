@@ -21,7 +21,8 @@ def _inspect_hardware() -> Hardware:
     if not torch.accelerator.is_available():
         return Hardware(problem=_explain_absence())
     kind = getattr(torch.accelerator.current_accelerator(), "type", "")
-    accelerators, problems = [], []
+    accelerators = []
+    problems = []
     for device in (f"{kind}:{index}" for index in range(torch.accelerator.device_count())):
         try:
             accelerators.append(_inspect_accelerator(device))
@@ -43,13 +44,15 @@ def _inspect_accelerator(device: str) -> Accelerator:
             raise RuntimeError(f"a matrix product in {dtype} is wrong")
 
     multiply(torch.float32)
-    module, bfloat16 = torch.get_device_module(device), False
+    module = torch.get_device_module(device)
+    bfloat16 = False
     with suppress(RuntimeError, TypeError):
         multiply(torch.bfloat16)
         is_nvidia = device.startswith("cuda") and torch.version.hip is None
         bfloat16 = not is_nvidia or module.get_device_capability(device)[0] >= 8  # older cards emulate it
     name = "Apple GPU" if device.startswith("mps") else module.get_device_name(device)
-    total, free = read_total_memory(device), read_free_memory(device)
+    total = read_total_memory(device)
+    free = read_free_memory(device)
     return Accelerator(device, name, total, free, bfloat16, nf4=False, unified=is_unified(device))
 
 

@@ -59,7 +59,8 @@ class GrowingKeyValues(KeyValues):
             spare = end - start + -end % CACHE_BLOCK
             self._buffers[layer] = [pad(cached, (0, 0, 0, spare)) for cached in self.layers[layer]]
         all_keys, all_values = (buffer[: len(keys)] for buffer in self._buffers[layer])
-        all_keys[:, :, start:end], all_values[:, :, start:end] = keys, values
+        all_keys[:, :, start:end] = keys
+        all_values[:, :, start:end] = values
         self.layers[layer] = all_keys[:, :, :end], all_values[:, :, :end]
         return self.layers[layer]
 
@@ -80,7 +81,8 @@ class ReorderingKeyValues(GrowingKeyValues):
             super().batch_select_indices(rows)
             return
         count, _, length, _ = self.layers[0][0].shape
-        buffers, known = self._buffers.get(0, []), self._writers.shape[1]
+        buffers = self._buffers.get(0, [])
+        known = self._writers.shape[1]
         capacity = len(buffers[0]) if buffers else count
         writers = pad(self._writers, (0, length - known, 0, capacity - len(self._writers)), value=-1)
         writers[:count, known:] = torch.arange(count).unsqueeze(1)
@@ -93,14 +95,16 @@ class ReorderingKeyValues(GrowingKeyValues):
             buffer[changed, :, tokens] = buffer[rows[changed], :, tokens]
         writers[: len(rows)] = writers[rows]
         keys, values = (buffer[: len(rows), :, :length] for buffer in buffers)
-        self.layers, self._writers = [(keys, values)], writers
+        self.layers = [(keys, values)]
+        self._writers = writers
 
 
 class _Segment:
     """Keys and values [U, K, L, D] per layer, of which row b reads those of ``source[b]``."""
 
     def __init__(self, layers: list[tuple[torch.Tensor, torch.Tensor]], source: torch.Tensor) -> None:
-        self.layers, self.source = layers, source
+        self.layers = layers
+        self.source = source
         count = len(layers[0][0])
         rank = (source[:, None] == source).tril(-1).sum(dim=1)
         group = int(rank.max()) + 1
@@ -132,7 +136,8 @@ class ForkingKeyValues(GrowingKeyValues):
         if self._holds_prompts and len(set(rows.tolist())) < len(rows):
             layers = [(keys.contiguous(), values.contiguous()) for keys, values in self.layers]
             self._segments.append(_Segment(layers, rows))
-            self.layers, self._holds_prompts = [], False
+            self.layers = []
+            self._holds_prompts = False
         super().batch_select_indices(rows)
 
     def append(

@@ -256,7 +256,8 @@ def _apply_rms_norm(x: torch.Tensor, weight: torch.Tensor, eps: float) -> torch.
 def _compute_rotary(llama: Llama, positions: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
     """Return the rotary (cos, sin) [B, n, 1, D], with the sine's first half negated for `_apply_rotary`."""
     angles = positions[:, :, None, None].float() * llama.inverse_frequencies
-    cos, sin = angles.cos() * llama.attention_scaling, angles.sin() * llama.attention_scaling
+    cos = angles.cos() * llama.attention_scaling
+    sin = angles.sin() * llama.attention_scaling
     return torch.cat([cos, cos], dim=-1), torch.cat([-sin, sin], dim=-1)
 
 
@@ -290,7 +291,9 @@ def _compute_attention(
 ) -> torch.Tensor:
     """Compute attention, [B, n, (H + 2 K) D] -> [B, n, H D]. Heads that share keys act as extra queries."""
     rows, new, _ = qkv.shape
-    heads, kv_heads, size = llama.heads, llama.kv_heads, llama.head_size
+    heads = llama.heads
+    kv_heads = llama.kv_heads
+    size = llama.head_size
     positional, values = qkv.view(rows, new, -1, size).split_with_sizes([heads + kv_heads, kv_heads], dim=2)
     rotated_queries, keys = (
         _apply_rotary(positional, rotation).transpose(1, 2).split_with_sizes([heads, kv_heads], dim=1)
@@ -337,7 +340,8 @@ class _FoldedLinear(torch.autograd.Function):
         x_needs, _, a_needs, b_needs = ctx.needs_input_grad
         dx = dy @ weight if x_needs else None
         records = a.shape[:-2]
-        x, dy = x.reshape(*records, -1, x.shape[-1]), dy.reshape(*records, -1, dy.shape[-1])
+        x = x.reshape(*records, -1, x.shape[-1])
+        dy = dy.reshape(*records, -1, dy.shape[-1])
         da = (dy @ b).mT @ x if a_needs else None
         db = dy.mT @ (x @ a.mT) if b_needs else None
         return dx, None, da, db
@@ -360,11 +364,15 @@ class _GatedLinear(torch.autograd.Function):
         """Return the gradients (d gate_up, None, da, db); da and db are None without an adapter."""
         gate_up, weight, a, b = ctx.saved_tensors
         gate, up = gate_up.chunk(2, dim=-1)
-        activated, dx, da, db = silu(gate), dy @ weight, None, None
+        activated = silu(gate)
+        dx = dy @ weight
+        da = None
+        db = None
         if a is not None:
             x, dy = (one.reshape(*a.shape[:-2], -1, one.shape[-1]) for one in (activated * up, dy))
             low_rank = dy @ b
             dx += (low_rank @ a).view_as(dx)
-            da, db = low_rank.mT @ x, dy.mT @ (x @ a.mT)
+            da = low_rank.mT @ x
+            db = dy.mT @ (x @ a.mT)
         d_up = activated.mul_(dx)
         return torch.cat([torch.ops.aten.silu_backward(dx.mul_(up), gate), d_up], dim=-1), None, da, db

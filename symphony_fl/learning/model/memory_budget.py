@@ -23,7 +23,8 @@ FRAGMENTATION = 1.25
 LOGIT_COPIES = 5  # float32 temporaries of a softmax and its gradient
 MIN_CHUNK, EFFICIENT_CHUNK = 16, 128  # tokens whose logits exist at a time
 # Larger passes are no faster on a CPU, so all ample budgets give the same micro-batches.
-CPU_PASS_BYTES, CPU_PASS_TOKENS = 3 << 30, 1024
+CPU_PASS_BYTES = 3 << 30
+CPU_PASS_TOKENS = 1024
 
 _budget: int | None = None
 
@@ -89,14 +90,16 @@ class ModelShape:
         hidden = read("hidden_size", "n_embd", "n_embed", "d_model", default=1)
         heads = read("num_attention_heads", "n_head", "n_heads", "num_heads", default=1)
         head_size = read("head_dim", default=hidden // heads)
-        queries, keys = heads * head_size, read("num_key_value_heads", default=heads) * head_size
+        queries = heads * head_size
+        keys = read("num_key_value_heads", default=heads) * head_size
         dense = read("intermediate_size", "n_inner", "ffn_dim", "ffn_hidden_size", default=4 * hidden)
         routed = read("num_experts_per_tok") * (read("moe_intermediate_size", default=dense) + hidden)
         inner = max(dense, routed) + read("shared_expert_intermediate_size", "shared_intermediate_size")
         state = read("linear_num_value_heads") * read("linear_key_head_dim") * read(
             "linear_value_head_dim"
         ) + read("mamba_expand", "expand") * hidden * read("mamba_d_state", "state_size")
-        vocabulary, item_size = read("vocab_size", default=1), 4 if dtype == "float32" else 2
+        vocabulary = read("vocab_size", default=1)
+        item_size = 4 if dtype == "float32" else 2
         weights = parameters * item_size
         if quantization == "nf4":  # a layer is dequantized for each product
             tables = vocabulary * hidden * (1 if config.get("tie_word_embeddings", True) else 2)

@@ -126,7 +126,8 @@ def read_context_length(config: Any) -> int | None:
 
 def list_llama_shapes(config: Mapping[str, Any]) -> dict[str, tuple[int, ...]]:
     """Return the shape of every tensor of a Llama with this configuration."""
-    hidden, inner = config["hidden_size"], config["intermediate_size"]
+    hidden = config["hidden_size"]
+    inner = config["intermediate_size"]
     queries = config["num_attention_heads"] * config["head_dim"]
     keys = config["num_key_value_heads"] * config["head_dim"]
     attention = ((queries, hidden), (keys, hidden), (keys, hidden), (hidden, queries))
@@ -165,7 +166,8 @@ def is_stored_in_4bit(name: str, revision: str) -> bool:
 def _read_metadata(name: str, revision: str) -> ModelMetadata:
     """Read a shipped, plug-in, local or hub model's metadata, cached. If the hub gives no shapes, assume a Llama."""
     if name == "smollm2":
-        name, revision = smollm2.REPOSITORY, smollm2.REVISION
+        name = smollm2.REPOSITORY
+        revision = smollm2.REVISION
     for packed in list_shipped().values():
         if packed.stem.rpartition("-")[0] == name:
             with tempfile.TemporaryDirectory() as unpacked:

@@ -36,7 +36,9 @@ class PublicStart:
 
     def teach(self, gradient: PolicyGradient) -> None:
         """Change the policy's adapter in place."""
-        policy, base, form = gradient.policy, gradient.policy.base, gradient.settings.form
+        policy = gradient.policy
+        base = gradient.policy.base
+        form = gradient.settings.form
         if self.directions:
             whiten_adapter(
                 policy, gradient.settings, gradient.readable(self.probes, Meter()), self.directions
@@ -54,7 +56,8 @@ def invent_labelled(skill: PromptAnswer, texts: Sequence[str], steps: int, size:
 
     They teach a model to answer with a label, and to go by its meaning.
     """
-    rng, labels = random.Random(0), cycle(skill.labels)
+    rng = random.Random(0)
+    labels = cycle(skill.labels)
 
     def invent(label: str) -> Task:
         words = rng.choice(texts).rstrip("?").split()

@@ -48,7 +48,8 @@ class InputSketch:
         strongest_KD = _compress(torch.cat([self._shared, self._rows]), count)
         sizes_K = strongest_KD.norm(dim=1)
         sizes_K = sizes_K.clamp(min=1e-4 * float(sizes_K.max()))  # smaller ones are rounding errors
-        axes_KD, kept_K = strongest_KD / sizes_K[:, None], sizes_K.min() / sizes_K
+        axes_KD = strongest_KD / sizes_K[:, None]
+        kept_K = sizes_K.min() / sizes_K
         removed = float((self._rows @ axes_KD.T).square().sum(dim=0) @ (1 - kept_K**2)) / self._energy
         factor_RD = self._factor.cpu()
         damped_RD = factor_RD - (factor_RD @ axes_KD.T * (1 - kept_K)) @ axes_KD
@@ -61,7 +62,8 @@ def whiten_adapter(policy: Policy, settings: GRPOSettings, tasks: Sequence[Task]
     for task in tasks:
         text = encode_targets(policy.base, settings, [task], [settings.form.prompt(policy.base, task)])
         rows.append(torch.cat([text.prompt_ids, text.completion_ids[:, :-1]], dim=1))
-    shared, sketches = len(commonprefix([row[0].tolist() for row in rows])), []
+    shared = len(commonprefix([row[0].tolist() for row in rows]))
+    sketches = []
 
     def record(sketch: InputSketch, _: torch.nn.Module, inputs: tuple[torch.Tensor, ...]) -> None:
         sketch.add(inputs[0].flatten(end_dim=-2).float().cpu(), shared)

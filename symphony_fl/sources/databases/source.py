@@ -57,7 +57,8 @@ _PARTITIONS = (("iid", ""), ("column", "table"), ("column", "shape"))
 class Databases(Source):
     """Databases, whose questions are generated and whose queries are judged by running them."""
 
-    name, noun = "databases", "a database (metric sql)"
+    name = "databases"
+    noun = "a database (metric sql)"
     proposers = (QueriesOptions,)
     own_options = ("questions", "shapes", "writer", "cells", *_INHERITED)
     unused_options = ("documents", "labels", "layout")
@@ -75,7 +76,8 @@ class Databases(Source):
         return is_postgres_url(url)
 
     def detect(self, paths: Sequence[str], options: Values) -> bool:
-        databases, metric = list(filter(is_database, paths)), options.get("metric", "sql")
+        databases = list(filter(is_database, paths))
+        metric = options.get("metric", "sql")
         if all(
             str(options.get(key, value)).lower() == str(value).lower() for key, value in _ROW_OPTIONS.items()
         ):
@@ -179,20 +181,25 @@ class Databases(Source):
 
         if not any(places := (context.prompts, context.targets)):
             return None
-        recipe, counts, floor = context.recipe, {}, 1.0
+        recipe = context.recipe
+        counts = {}
+        floor = 1.0
         if isinstance(recipe.curriculum, LearnabilityOptions):
             assert context.memory is not None and isinstance(recipe.memory, EpisodicOptions)
-            counts, floor = context.memory.counts(recipe.memory.discount), recipe.curriculum.floor
+            counts = context.memory.counts(recipe.memory.discount)
+            floor = recipe.curriculum.floor
         writers = {
             rows.name: build_writer(rows.writer, get_local_device(recipe), recipe.model.dtype)
             for rows in map(localize_rows, recipe.tasks.rows)
             if rows.writer
         }
-        needs, written = compute_needs(recipe, context.shared), cast(QueriesOptions, recipe.selfplay).written
+        needs = compute_needs(recipe, context.shared)
+        written = cast(QueriesOptions, recipe.selfplay).written
         return QueryProposer(context.skills, *places, counts, needs, floor, writers, written, context.seed)
 
     def estimate_proposer(self, recipe: Recipe, costs: Costs) -> tuple[float, float]:
-        learner, share = recipe.learner, cast(QueriesOptions, recipe.selfplay).written
+        learner = recipe.learner
+        share = cast(QueriesOptions, recipe.selfplay).written
         seconds = 2 * costs.sample(share * learner.steps * getattr(learner, "supervised", 0), learner.samples)
         return 0.0, seconds if recipe.tasks.rows[0].writer else 0.0  # as if it had the solver's size
 
@@ -229,7 +236,8 @@ def report_database(recipe: Recipe, skill: DatabaseSkill, report: Report) -> Non
     for path in dict.fromkeys(part.path for part in parts):
         owners = [part for part in parts if part.path == path]
         shapes = [shape for shape in SHAPES if any(shape in part.generator.shapes for part in owners)]
-        schema, missing = owners[0].schema, [shape for shape in skill.shapes or SHAPES if shape not in shapes]
+        schema = owners[0].schema
+        missing = [shape for shape in skill.shapes or SHAPES if shape not in shapes]
         sizes = f"{len(schema.tables):,} tables and views, {len(schema.links):,} foreign keys"
         summary = f"{sizes}; shapes: {', '.join(shapes)}"
         for line in (summary + (f"; not possible: {', '.join(missing)}" if missing else ""), *schema.notes):

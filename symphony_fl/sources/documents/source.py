@@ -30,9 +30,11 @@ SPAN_TOKENS = 24
 class Documents(Source):
     """Documents. No default depends on their text, since devices receive the recipe."""
 
-    name, noun = "documents", "documents (documents: true)"
+    name = "documents"
+    noun = "documents (documents: true)"
     proposers = (GroundedOptions,)
-    own_options, unused_options = ("documents", "passage_words"), ("labels", "layout")
+    own_options = ("documents", "passage_words")
+    unused_options = ("labels", "layout")
     template_fields = ("context", "question")
     can_validate = False
     rounds = 5  # an epoch of cloze questions gains nothing
@@ -108,8 +110,11 @@ class Documents(Source):
         from symphony_fl.sources.documents.grounded.warm_start import WarmStart
 
         install_sources(recipe)
-        options, skill = cast(GroundedOptions, recipe.selfplay), recipe.tasks.skills[0]
-        steps, batch, rate = options.bootstrap, options.bootstrap_batch, options.bootstrap_rate
+        options = cast(GroundedOptions, recipe.selfplay)
+        skill = recipe.tasks.skills[0]
+        steps = options.bootstrap
+        batch = options.bootstrap_batch
+        rate = options.bootstrap_rate
         return WarmStart(skill, steps, batch, recipe.seed, rate) if steps else None
 
     def get_learner(self) -> type[GRPO]:

@@ -30,7 +30,8 @@ if TYPE_CHECKING:
     from symphony_fl.learning.selfplay.common_start import Teacher
     from symphony_fl.training.duration import Costs
 
-EPISODE_TOKENS, THINKING_TOKENS = 512, 512  # the latter per turn
+EPISODE_TOKENS = 512
+THINKING_TOKENS = 512  # per turn
 GENERATED_TASKS = 10_000
 WARM_START_STEPS = 16
 TYPICAL_TOKENS = 55  # of an episode with two calls; also the decoding steps of a batch
@@ -41,7 +42,8 @@ _LIMITS = tuple(field.name for field in list_fields(Limits))
 class Environments(Source):
     """Environments and tools, with or without rows. GRPO learns from the outcomes of whole episodes."""
 
-    name, noun = "environments", "an environment or tools (kind: environments)"
+    name = "environments"
+    noun = "an environment or tools (kind: environments)"
     own_options = ("env", "tools", "kinds", "generated_tasks", "warm_start", "warm_start_tools", *_LIMITS)
     unused_options = ("documents", "labels", "stop", "multiline", "unlabelled")
     exported_options = (
@@ -80,10 +82,8 @@ class Environments(Source):
             has_reward = skill.load_toolkit().has_reward
         except SkillError as error:
             raise LocalRecipeError(str(error)) from None
-        examples, options = (
-            sets[0].examples,
-            {"max_new_tokens": EPISODE_TOKENS + 3 * THINKING_TOKENS * thinking},
-        )
+        examples = sets[0].examples
+        options = {"max_new_tokens": EPISODE_TOKENS + 3 * THINKING_TOKENS * thinking}
         values: Values = options | {"turn_tokens": Limits.turn_tokens + THINKING_TOKENS * thinking}
         answers = [one.answers for one in examples[:: -(-len(examples) // 500)] if one.answers]
         if not (has_reward or skill.rewards or answers):
@@ -131,17 +131,18 @@ class Environments(Source):
         toolkit = cast(EnvironmentSkill, build_row_skill(recipe, rows)).load_toolkit()
         names = list(dict.fromkeys(tool["name"] for tools in toolkit.signatures.values() for tool in tools))
         is_native = choose_tool_format(plan.model.tokenizer, recipe.tasks.thinking).is_native
-        lines = {
-            "tools": f"{list_names(names)}, "
-            + ("in the model's own format" if is_native else "called as name(key=value)"),
-            "kinds": list_names(rows.kinds) + "; these names are sent to the devices" * plan.on_devices
-            if rows.kinds
-            else "",
-            "episode": f"up to {rows.max_turns} turns of {rows.turn_tokens} tokens; a result may have "
-            f"{rows.observation_tokens} tokens and take {rows.tool_seconds:g} s",
-            "warm start": f"{rows.warm_start} steps on made-up episodes with {rows.warm_start_tools} tools"
-            * bool(rows.warm_start),
-        }
+        form = "in the model's own format" if is_native else "called as name(key=value)"
+        lines = {"tools": f"{list_names(names)}, {form}", "kinds": list_names(rows.kinds)}
+        if rows.kinds and plan.on_devices:
+            lines["kinds"] += "; these names are sent to the devices"
+        lines["episode"] = (
+            f"up to {rows.max_turns} turns of {rows.turn_tokens} tokens; a result may have "
+            f"{rows.observation_tokens} tokens and take {rows.tool_seconds:g} s"
+        )
+        if rows.warm_start:
+            lines["warm start"] = (
+                f"{rows.warm_start} steps on made-up episodes with {rows.warm_start_tools} tools"
+            )
         return [f"{name:<10} {printable(text, 400)}" for name, text in lines.items() if text]
 
     def list_constraints(self, rows: RowsOptions) -> Iterable[tuple[str, object, str]]:
@@ -186,7 +187,8 @@ class Environments(Source):
         from symphony_fl.learning.model.text_model import load_text_model
         from symphony_fl.learning.prompts.tool_formats import Turn
 
-        model, form = load_text_model(recipe.model.name, recipe.model.revision), task_form(recipe)
+        model = load_text_model(recipe.model.name, recipe.model.revision)
+        form = task_form(recipe)
         for part in skill.list_parts()[: len(skill.files) or 1]:
             firsts = {kind: index for index, kind in reversed(list(enumerate(list_kinds(part.load_rows()))))}
             tasks = [part.get_task(index) for index in sorted(firsts.values())[:MAX_KINDS]]

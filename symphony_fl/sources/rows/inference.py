@@ -148,7 +148,8 @@ def infer_row_options(
 
     `chat` is whether prompts use the model's chat template.
     """
-    first, answered = profile.first, [example for example in profile.sample if example.answers]
+    first = profile.first
+    answered = [example for example in profile.sample if example.answers]
     answers = [example.answers[0].strip() for example in answered]
     inferred = _choose_metric(first, answered)
     metric = given.get("metric") or inferred
@@ -202,7 +203,8 @@ def _build_template(profile: DataProfile, metric: str, labels: Sequence[str], ch
 
     Unless prompts use the model's `chat` template, it ends with a cue such as "Answer:".
     """
-    examples, layout = profile.first, profile.first.columns.layout
+    examples = profile.first
+    layout = profile.first.columns.layout
     if examples.template or profile.is_rendered:
         return ""
     text = f"{{{examples.prompt_column}}}"

@@ -56,7 +56,8 @@ def inherit_template(rows: RowsOptions, options: dict[str, Any], profile: DataPr
 
     They are unchanged if the metric differs, if a label was dropped, or if the template does not fit the new columns.
     """
-    examples, labels = profile.first, options.get("labels", [])
+    examples = profile.first
+    labels = options.get("labels", [])
     if not rows.template or examples.conversational:
         return options
     if rows.metric != options["metric"] or set(rows.labels) - set(labels) or (labels and not rows.labels):

@@ -33,7 +33,8 @@ STRUCTURED_METRICS = ("json", "tool_calls", "set")
 class Rows(Source):
     """Rows of a table. Data that no other kind detects is of this kind."""
 
-    name, noun = "rows", "rows of a table"
+    name = "rows"
+    noun = "rows of a table"
     proposers = (VotesOptions, PromptsOptions)
 
     @property
@@ -103,9 +104,11 @@ class Rows(Source):
         pass
 
     def check_proposer(self, recipe: Recipe) -> None:
-        options, metrics = recipe.selfplay, {rows.metric for rows in recipe.tasks.rows}
+        options = recipe.selfplay
+        metrics = {rows.metric for rows in recipe.tasks.rows}
         assert isinstance(options, VotesOptions | PromptsOptions)
-        named, votes = f"selfplay = {options.name!r}", options.name == "votes"
+        named = f"selfplay = {options.name!r}"
+        votes = options.name == "votes"
         if "reward" in metrics if votes else metrics != {"reward"}:
             raise RecipeError(
                 f"{named}: every skill needs {'rows with answers' if votes else 'metric reward'}"
@@ -135,7 +138,9 @@ class Rows(Source):
         from symphony_fl.sources.rows.prompts import PromptProposer
         from symphony_fl.sources.rows.votes import VoteProposer
 
-        play, skills, seed = context.recipe.selfplay, context.skills, context.seed
+        play = context.recipe.selfplay
+        skills = context.skills
+        seed = context.seed
         if not (wanted := max(context.prompts, context.targets)):
             return None
         if isinstance(play, PromptsOptions):
@@ -146,7 +151,9 @@ class Rows(Source):
         return VoteProposer(skills, play.pool, wanted, play.confidence, play.balance, play.warmup, seed)
 
     def estimate_proposer(self, recipe: Recipe, costs: Costs) -> tuple[float, float]:
-        play, learner, labels = recipe.selfplay, recipe.learner, len(recipe.tasks.rows[0].labels)
+        play = recipe.selfplay
+        learner = recipe.learner
+        labels = len(recipe.tasks.rows[0].labels)
         if isinstance(play, PromptsOptions):
             shown = learner.steps * learner.prompts * play.examples
             return 0.0, costs.prompt * (costs.step + costs.token * shown)
@@ -175,7 +182,8 @@ def _choose_tool_format(plan: PlanContext, options: Values, thinks: bool) -> Val
     """Return the `tasks` values for rows with tools in the model's own format, if it has one that is wanted."""
     from symphony_fl.learning.prompts.tool_formats import NativeFormat, choose_tool_format
 
-    layout, is_given = plan.profile.first.columns.layout, "tasks.tool_format" in plan.keys
+    layout = plan.profile.first.columns.layout
+    is_given = "tasks.tool_format" in plan.keys
     is_wanted = plan.recipe.tasks.tool_format == "native" or not (is_given or plan.recipe.adapter.start)
     if not (is_wanted and plan.chat and layout and layout.tools):
         return {}
@@ -193,9 +201,11 @@ def _choose_tool_format(plan: PlanContext, options: Values, thinks: bool) -> Val
 
 def report_unlabelled(parts: Sequence[PromptAnswer], report: Report) -> None:
     """Report a skill's number of unlabelled rows, and warn if it has none. `parts` are its instances, one per agent."""
-    skill, total = parts[0], sum(part.count_unlabelled() for part in parts)
+    skill = parts[0]
+    total = sum(part.count_unlabelled() for part in parts)
     if skill.unlabelled:
-        examples, name = skill.own_unlabelled[-1][0].examples, Path(skill.unlabelled).name
+        examples = skill.own_unlabelled[-1][0].examples
+        name = Path(skill.unlabelled).name
         for line in examples.report():
             report(f"{name}: {line}")
         if answered := sum(map(bool, examples.first_answers())):

@@ -40,12 +40,14 @@ def pool_votes(texts: Sequence[str], votes_PL: np.ndarray) -> np.ndarray | None:
         )
     except ValueError:  # no word is in some rows only
         return None
-    voted, probabilities_PL = len(votes_PL), np.exp(votes_PL)
+    voted = len(votes_PL)
+    probabilities_PL = np.exp(votes_PL)
     members_NL = np.pad(probabilities_PL, ((0, len(texts) - voted), (0, 0)))
     has_words_N1 = words_NV.getnnz(axis=1)[:, None] > 0
     for _ in range(_STEPS):
         # A row is compared with the centres of the other rows, so that it does not confirm itself.
-        centres_VL, own_NL = words_NV.T @ members_NL, members_NL * has_words_N1
+        centres_VL = words_NV.T @ members_NL
+        own_NL = members_NL * has_words_N1
         products_NL = words_NV @ centres_VL
         squares_NL = (centres_VL**2).sum(axis=0) - 2 * own_NL * products_NL + own_NL**2
         cosines_NL = (products_NL - own_NL) / np.sqrt(np.maximum(squares_NL, 1e-3))

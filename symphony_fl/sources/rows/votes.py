@@ -97,7 +97,8 @@ def score_labels(gradient: PolicyGradient, tasks: Sequence[Task], labels: Sequen
 
     Only the tokens that labels share are read after a prompt, so labels with distinct first tokens cost one pass.
     """
-    base, forward = gradient.policy.base, gradient.policy.forward(train=False)
+    base = gradient.policy.base
+    forward = gradient.policy.forward(train=False)
     prompts = [gradient.settings.form.prompt(base, task) for task in tasks]
     targets = [format_target(base.tokenizer, prompts[0], label) for label in labels]
     ids = encoded(base.tokenizer, [(prompts[0], one) for one in targets], base.device).completion_ids.tolist()
@@ -113,14 +114,16 @@ def score_labels(gradient: PolicyGradient, tasks: Sequence[Task], labels: Sequen
             (n for n, one in enumerate(readers) if ids[one][: len(prefix)] == prefix), len(readers)
         )
         readers += [label] * (slots[label] == len(readers))
-    size, width = max(1, _ROWS_PER_PASS // len(readers)), max(shared) + 1
+    size = max(1, _ROWS_PER_PASS // len(readers))
+    width = max(shared) + 1
     scores_NL = torch.zeros(len(tasks), len(labels))
     for start in range(0, len(prompts), size):
         pairs = [(prompt, targets[one]) for prompt in prompts[start : start + size] for one in readers]
         rows = encoded(base.tokenizer, pairs, base.device)
         rows.completion_mask[:, width:] = 0
         tokens = rows[:].tokens
-        read_logits, firsts_N = capture_logits(forward, tokens), torch.arange(0, len(pairs), len(readers))
+        read_logits = capture_logits(forward, tokens)
+        firsts_N = torch.arange(0, len(pairs), len(readers))
         for slot, position in dict.fromkeys((slots[one], n) for one in slots for n in range(shared[one] + 1)):
             indices_N = (firsts_N + slot) * tokens.widths[1] + position
             logprobs_NV = read_logits(indices_N.to(base.device)).float().log_softmax(dim=1).cpu()
@@ -161,7 +164,8 @@ def _vote_by_samples(
     gradient: PolicyGradient, skill: PromptAnswer, tasks: Sequence[Task], seed: int
 ) -> list[tuple[str, float]]:
     """Return each row's most frequent finished answer, and the mean score of all its samples against that answer."""
-    samples, limit = gradient.settings.samples, gradient.settings.max_new_tokens
+    samples = gradient.settings.samples
+    limit = gradient.settings.max_new_tokens
     rollout = gradient.answers(tasks, samples, seed)
     lengths = rollout.completion_mask.sum(dim=1).tolist()
     votes = []

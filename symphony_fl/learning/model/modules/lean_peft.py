@@ -25,7 +25,9 @@ from peft.tuners.lora import LoraLayer
 from peft.tuners.lora.layer import ParamWrapper
 from peft.utils.integrations import dequantize_module_weight
 
-LoraConfig, PeftModel, get_peft_model = peft.LoraConfig, peft.PeftModel, peft.get_peft_model
+LoraConfig = peft.LoraConfig
+PeftModel = peft.PeftModel
+get_peft_model = peft.get_peft_model
 
 __all__ = [
     "LoraConfig",

@@ -156,7 +156,8 @@ class ModuleForward(BudgetedForward):
         self, ids: torch.Tensor, mask: torch.Tensor, positions: torch.Tensor, cache: Cache | None, keep: int
     ) -> torch.Tensor:
         """Return the logits of the last ``keep`` tokens, or with 0 of all."""
-        native, use_cache = cache, cache is not None
+        native = cache
+        use_cache = cache is not None
         if isinstance(cache, OpaqueCache):
             ids, positions = cache.extend(ids, positions)
             native, use_cache = cache.native, not torch.is_grad_enabled()  # recurrent states change in place
@@ -269,7 +270,8 @@ def _find_unsupported_adapter(layer: LoraLinear) -> str | None:
         return "dropout in the adapter"
     if layer.lora_variant:
         return f"a variant of LoRA: {type(layer.lora_variant[_ADAPTER]).__name__}"
-    a, b = layer.lora_A[_ADAPTER], layer.lora_B[_ADAPTER]
+    a = layer.lora_A[_ADAPTER]
+    b = layer.lora_B[_ADAPTER]
     if type(a) is not torch.nn.Linear or type(b) not in (torch.nn.Linear, CoredB) or b.bias is not None:
         return f"an adapter of {type(a).__name__} and {type(b).__name__}"
     return None

@@ -63,7 +63,8 @@ def attach(model: PreTrainedModel, settings: AdapterSettings) -> PeftModel:
 
 def _build_core(name: str, layer: LoraLayer) -> CoredB:
     """Build the `lora_sb` core that replaces a layer's B."""
-    a, b = layer.lora_A[_ADAPTER], layer.lora_B[_ADAPTER]
+    a = layer.lora_A[_ADAPTER]
+    b = layer.lora_B[_ADAPTER]
     experts = layer.num_experts if isinstance(layer, ParamWrapper) else 1
     rank = a.out_features // experts
     check_core(name, b.out_features, a.in_features, rank)
@@ -76,7 +77,8 @@ def install(model: PeftModel, adapters: Mapping[str, LayerAdapter]) -> None:
     """Replace peft's factors with these modules, so that both forward passes share one adapter."""
     layers = _get_lora_layers(model)
     for name, adapter in adapters.items():
-        layers[name].lora_A[_ADAPTER], layers[name].lora_B[_ADAPTER] = adapter.a, adapter.b
+        layers[name].lora_A[_ADAPTER] = adapter.a
+        layers[name].lora_B[_ADAPTER] = adapter.b
 
 
 def adapted_weights(model: PeftModel) -> Iterator[tuple[torch.Tensor, LayerAdapter]]:

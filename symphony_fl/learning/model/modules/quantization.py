@@ -63,7 +63,8 @@ def dequantize(model: Any, dtype: torch.dtype) -> None:
     for name in transposed:  # GPT-2 stores weights as [in, out]
         linear = model.get_submodule(name)
         layer = Conv1D(linear.out_features, linear.in_features)
-        layer.weight.data, layer.bias = linear.weight.data.T.contiguous(), linear.bias
+        layer.weight.data = linear.weight.data.T.contiguous()
+        layer.bias = linear.bias
         model.set_submodule(name, layer)
 
 

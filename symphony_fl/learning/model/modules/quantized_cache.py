@@ -78,7 +78,8 @@ def load_cached(
 def _save_model(model: PreTrainedModel, folder: Path) -> None:
     """Save a model to `folder`, bypassing transformers' validation of its generation settings."""
     # `save_pretrained` rejects generation settings that load fine, such as a temperature without `do_sample`.
-    generation, model.generation_config = model.generation_config, GenerationConfig()
+    generation = model.generation_config
+    model.generation_config = GenerationConfig()
     try:
         model.save_pretrained(folder)
     finally:

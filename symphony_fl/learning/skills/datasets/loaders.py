@@ -116,7 +116,8 @@ def right_rows(
     """
     if not rows:
         raise SkillError(f"{where}: no rows")
-    valid, errors = [], []
+    valid = []
+    errors = []
     places = places or (f"row {row_number}" for row_number in range(1, len(rows) + 1))
     for location, row in zip(places, rows, strict=True):
         try:
@@ -152,7 +153,8 @@ def _is_pair(first: str, of_first: Check, second: str, of_second: Check) -> Chec
     def is_right(value: Any) -> bool:
         if not (isinstance(value, dict) and {first, second} <= value.keys()):
             return False
-        left, right = value[first], value[second]
+        left = value[first]
+        right = value[second]
         return _is_list_of(of_first)(left) and _is_list_of(of_second)(right) and len(left) == len(right)
 
     return is_right

@@ -83,7 +83,8 @@ def draw_world(rng: np.random.Generator, hops: int) -> tuple[str, str]:
     """Generate (question, answer): made-up facts with distractors, and a question that chains `hops` of them."""
     names = Names(rng)
     chain = draw_chain(rng, hops)
-    path, other = follow(names, chain), follow(names, chain)
+    path = follow(names, chain)
+    other = follow(names, chain)
     facts = path + other + more_facts(rng, names, path + other, _DISTRACTORS)
     return f"Facts: {tell(rng, facts)}\nQ: {ask(chain, path[0].subject)}", path[-1].object
 

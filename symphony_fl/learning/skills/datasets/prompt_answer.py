@@ -341,7 +341,8 @@ class PromptAnswer:
 
     def draw_unlabelled(self, rng: np.random.Generator, count: int) -> list[Task]:
         """Draw up to `count` of this agent's rows without answers. None is held out or has an answer elsewhere."""
-        (blank, blank_rows), (other, other_rows) = self.own_unlabelled[0], self.own_unlabelled[-1]
+        blank, blank_rows = self.own_unlabelled[0]
+        other, other_rows = self.own_unlabelled[-1]
         total = self.count_unlabelled()
         examples = [
             blank.examples[blank_rows[at]]

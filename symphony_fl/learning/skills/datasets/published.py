@@ -36,7 +36,8 @@ def _convert_hotpot_row(row: Any) -> Any:
     """Convert the authors' [title, sentences] pairs to the hub's two lists."""
     if not isinstance(row, dict) or not isinstance(row.get("context"), list):
         return row
-    facts, context = row.get("supporting_facts") or [], row["context"]
+    facts = row.get("supporting_facts") or []
+    context = row["context"]
     try:
         return {
             "id": row.get("_id"),
@@ -105,7 +106,8 @@ def prepare(name: str, source: Path, folder: Path, most: int) -> dict[str, Split
     SkillError
         No split is there, or its rows are not of the data set's format.
     """
-    data, prepared = PUBLISHED[name], {}
+    data = PUBLISHED[name]
+    prepared = {}
     splits = {split: matching(source, patterns) for split, patterns in data.splits.items()}
     for split, files in ({"test": [source]} if source.is_file() else splits).items():
         if not files:

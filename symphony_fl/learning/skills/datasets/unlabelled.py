@@ -65,7 +65,8 @@ def _read_unlabelled(source: RowSource, _: Stamp, only_blank: bool) -> Unlabelle
 def _read_inputs(source: RowSource) -> Table:
     """Read a table. If the input is one column, a text file may hold one per line, and a lone column has any name."""
     fields = set(parse_template(source.template).fields if source.template else filter(None, [source.prompt]))
-    name, path = fields.pop() if len(fields) == 1 else "", Path(source.path).expanduser()
+    name = fields.pop() if len(fields) == 1 else ""
+    path = Path(source.path).expanduser()
     if name and path.suffix.lower() == ".txt" and path.is_file():
         check_size(path.stat().st_size, path)
         table = Table(source.path)
@@ -88,7 +89,8 @@ def split_unlabelled(rows: Unlabelled, partition: Partition) -> list[np.ndarray]
     """Return each agent's indices, by the partition's column if the file has it, or else at random."""
     if partition.agents == 1 or len(rows.indices) < partition.agents:
         return [rows.indices[agent :: partition.agents] for agent in range(partition.agents)]
-    method, values = "iid", [""] * len(rows.indices)
+    method = "iid"
+    values = [""] * len(rows.indices)
     if partition.column and rows.has_column(partition.column):
         column = rows.examples.column(partition.column)
         values = [str(column[index] or "") for index in rows.indices]
