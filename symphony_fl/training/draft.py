@@ -64,11 +64,11 @@ class Draft:
         groups: dict[str, list[str]] = {}
         for key, choice in self.choices.items():
             value = _read_option(self.recipe, key)
-            is_replaced = self.departs(key) or (choice.value is not REMOVED and value != choice.value)
-            if not is_replaced:
+            is_in_effect = choice.value is REMOVED or value == choice.value
+            if is_in_effect and self.ignore(key) is self:
                 groups.setdefault(f"{choice.origin}: {choice.reason}", []).append(_format_option(key, value))
-        if own := [item for item in self.overrides if self.departs(item.partition("=")[0])]:
-            groups["your arguments, and the values that they imply"] = own
+        if self.overrides:
+            groups["your arguments, and the values that they imply"] = list(self.overrides)
         return [line for title, options in groups.items() for line in (title, f"  {' '.join(options)}")]
 
 

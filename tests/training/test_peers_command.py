@@ -20,6 +20,7 @@ from symphony_fl.config.recipe import load_recipe
 from symphony_fl.edge.device import Device, Needs
 from symphony_fl.edge.lobby import Lobby, borrow_endpoint
 from symphony_fl.edge.member import RunMember
+from symphony_fl.examples import DATA
 from symphony_fl.mesh.invitations import issue_invitation
 from symphony_fl.mesh.joining import InvitationRejectedError, Joiner
 from symphony_fl.storage.private import private_folder
@@ -94,6 +95,19 @@ def test_nothing_is_shared_without_consent_and_usable_data(
         == 2
     )
     assert message in "".join(capsys.readouterr()) and not lobby.lines
+
+
+def test_yes_is_no_consent_to_real_cells(folder, chat_model, open_endpoint, monkeypatch, capsys):
+    database = str(DATA / "shop.sqlite")
+    request = TrainRequest([database], chat_model, 2, overrides=["tasks.held_out=2", "tasks.rows.cells=real"])
+    lobby = Lobby(KEY, "run", shared_task.plan_shared_task(request, print)[0], print)
+    (invitation,) = lobby.serve(*open_endpoint("founder"))
+    command = ["up", "--join", f"peers.{invitation}", "--device", "d", *LOCAL, "--data", database]
+    monkeypatch.setattr(sys, "stdin", io.StringIO())
+    for option, message in (("--yes", "symphony up --real-cells"), ("--real-cells", "add --yes")):
+        assert main([*command, option]) == 2
+        shown, error = capsys.readouterr()
+        assert "the real ones of your database" in shown and message in error
 
 
 def test_the_lobby_bounds_labels_and_admits_each_invitation_once(lobby, open_endpoint):

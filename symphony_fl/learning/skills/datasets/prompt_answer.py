@@ -543,7 +543,7 @@ class PromptAnswer:
         try:
             yield
         except (OSError, DataError) as error:
-            raise SkillError(f"rows of {self.name!r}: {where}{error}") from None
+            raise SkillError(f"rows of {self.name!r}: {where}{str(error).removeprefix(where)}") from None
 
 
 def _prepare_scoring(task: Task, completion: str) -> tuple[tuple[str, ...], str]:
