@@ -27,14 +27,29 @@ install_torch() {
   fi
 }
 
+# By default pyenv builds Python without profile-guided optimization, which slows the tests. For them, prefer the
+# distribution's build of the same minor version, if it can create virtual environments.
+choose_python() {
+  local describe='import ensurepip, sys; print(sys.version_info[:2])'
+  local is_unoptimized='import sys, sysconfig
+sys.exit("--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or "") or "pyenv" not in sys.base_prefix)'
+  if [ "$extras" = "[dev]" ] && [ "$(uname)" = Linux ] && python3 -c "$is_unoptimized" &&
+    [ "$(/usr/bin/python3 -c "$describe" 2>/dev/null)" = "$(python3 -c "$describe")" ]; then
+    echo /usr/bin/python3
+  else
+    echo python3
+  fi
+}
+
 if [ ! -x "$venv/bin/python" ]; then
-  echo "Creating $venv"
-  "${PYTHON:-python3}" - <<'CHECK'
+  python=${PYTHON:-$(choose_python)}
+  echo "Creating $venv with $python"
+  "$python" - <<'CHECK'
 import sys
 if not (3, 11) <= sys.version_info[:2] <= (3, 13):
     sys.exit("Python %d.%d is not supported. Use 3.11, 3.12 or 3.13: make PYTHON=python3.12" % sys.version_info[:2])
 CHECK
-  "${PYTHON:-python3}" -m venv "$venv"
+  "$python" -m venv "$venv"
 fi
 [ -x "$venv/bin/uv" ] || run_pip install --quiet "uv>=0.9,<1"
 

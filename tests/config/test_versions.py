@@ -109,7 +109,8 @@ def test_a_run_of_version_1_resumes(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("SYMPHONY_HOME", str(tmp_path / "symphony"))
     with tarfile.open(STORED / "run_v1.tar.xz") as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # added in Python 3.11.4
+        archive.extractall(tmp_path)
     run = tmp_path / "run"
     for home in run.glob("agents/*"):
         home.chmod(0o700)
