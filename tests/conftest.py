@@ -7,32 +7,34 @@ from __future__ import annotations
 
 import gc
 import os
+import re
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import nullcontext
+from contextlib import ExitStack
+from functools import cache
 from pathlib import Path
 
 os.environ.setdefault("OMP_NUM_THREADS", "1")
 # Tests start `flwr` and `symphony` by name, also when the environment is not activated.
 os.environ["PATH"] = os.pathsep.join([str(Path(sys.executable).parent), os.environ.get("PATH", os.defpath)])
+os.environ["PYTHONPATH"] = os.pathsep.join(
+    filter(None, [os.environ.get("PYTHONPATH"), str(Path(__file__).parent / "support" / "startup")])
+)
 
 import pytest
+from durations import DurationRecorder, sort_longest_first
 from namespaces import loopback_only
 from plugin_isolation import isolate_plugins  # noqa: F401
+from warm_start import warm_starts
 
 import examples  # noqa: F401  loads the profile before any test is read
 
-# Files that start first, by their paths below `tests`: those with long integration tests, then those of the fast tier.
-LONG = """
-    end_to_end/test_in_process end_to_end/test_resume end_to_end/test_experiment end_to_end/test_stock_flower
-    security/test_simulation edge/test_autonomous end_to_end/test_ray_late training/test_databases
-    clients/test_centralized build/test_centralized strategies/test_async_gossip strategies/test_async_same_bits
-    learning/rl/test_trl_grpo clients/exchange/test_equivocation clients/service/test_agent_process
-    learning/selfplay/test_selfplay security/test_credit experiment/test_report clients/test_agent_learning
-    gateways/test_console examples/test_gossip_loop serving/test_adapters
-""".split()
-
+MARKERS = (
+    "warm: forks this project's programs from a template instead of starting them anew",
+    "thorough: derived; in a file that tries more examples with SYMPHONY_TESTS=thorough",
+)
+USES_EXAMPLES = re.compile(r"^\s*(from|import) (hypothesis|examples)\b", re.MULTILINE)
 ALWAYS_IN_CI = ("security", "end_to_end")  # folders whose slow tests are integration tests, unless `weekly`
 
 IN_MEMORY = Path("/dev/shm")
@@ -43,28 +45,50 @@ def pytest_addoption(parser):
     parser.addoption(
         "--fail-on-skip", action="store_true", help="Report skipped tests and modules as failures."
     )
+    parser.addoption(
+        "--require-integration",
+        action="store_true",
+        help="Report skipped integration tests, and skipped modules, as failures.",
+    )
+    parser.addoption(
+        "--record-durations", type=Path, metavar="FILE", help="Write each file's seconds as JSON."
+    )
 
 
-def fail_if_skipped(report, config):
-    if report.skipped and not hasattr(report, "wasxfail") and config.getoption("fail_on_skip"):
-        report.outcome, report.longrepr = "failed", f"unexpected skip: {report.longrepr[2]}"
+def fail_if_skipped(report, config, may_be_integration):
+    is_required = may_be_integration and config.getoption("require_integration")
+    must_run = is_required or config.getoption("fail_on_skip")
+    if report.skipped and not hasattr(report, "wasxfail") and must_run:
+        report.outcome = "failed"
+        report.longrepr = f"unexpected skip: {report.longrepr[2]}"
     return report
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item):
-    return fail_if_skipped((yield), item.config)
+    return fail_if_skipped((yield), item.config, item.get_closest_marker("integration") is not None)
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector):
-    return fail_if_skipped((yield), collector.config)
+    return fail_if_skipped((yield), collector.config, may_be_integration=True)
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_protocol(item):
-    with loopback_only() if item.get_closest_marker("loopback") else nullcontext():
+    with ExitStack() as stack:
+        if item.get_closest_marker("loopback"):
+            stack.enter_context(loopback_only())
+        if item.get_closest_marker("warm"):
+            stack.enter_context(warm_starts())
         return (yield)
+
+
+@pytest.fixture(autouse=True, scope="module")
+def freeze_survivors() -> None:
+    """Exempt what earlier files left behind, mostly libraries and caches, from later garbage collections."""
+    gc.collect()
+    gc.freeze()
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -72,6 +96,10 @@ def pytest_configure(config: pytest.Config) -> None:
 
     Temporary folders lie in memory where it has room: agents wait for the disk with every commit, thousands of times.
     """
+    for marker in MARKERS:
+        config.addinivalue_line("markers", marker)
+    if config.getoption("record_durations") and not hasattr(config, "workerinput"):
+        config.pluginmanager.register(DurationRecorder(config.getoption("record_durations")))
     if "PYTEST_XDIST_WORKER" not in os.environ:
         if IN_MEMORY.is_dir():
             found = os.statvfs(IN_MEMORY)
@@ -93,9 +121,14 @@ def pytest_collection(session: pytest.Session) -> Iterator[None]:
         gc.enable()
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Derive the tiers before `-m` selects by them, and start with the long files, so that no worker idles."""
+@cache
+def uses_examples(file: Path) -> bool:
+    return USES_EXAMPLES.search(file.read_text(encoding="utf-8")) is not None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Iterator[None]:
+    """Derive the tiers before `-m` selects by them. Parallel runs start with the long files."""
     for item in items:
         if item.get_closest_marker("weekly"):
             item.add_marker(pytest.mark.slow)
@@ -103,5 +136,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.integration)
         elif item.get_closest_marker("integration"):
             item.add_marker(pytest.mark.slow)
-    positions = {Path(__file__).parent / f"{name}.py": index for index, name in enumerate(LONG)}
-    items.sort(key=lambda item: positions.get(item.path, len(LONG)))
+        if uses_examples(item.path):
+            item.add_marker(pytest.mark.thorough)
+    yield
+    if hasattr(config, "workerinput"):
+        sort_longest_first(items)
