@@ -35,6 +35,7 @@ def start(folder):
             if invitation:
                 _accept_invitation(device, invitation)
             process = fork_agent(device, number, "--direct", "127.0.0.1:0")
+            stack.callback(process.wait)
             stack.callback(process.kill)
             return process
 

@@ -162,7 +162,7 @@ def worker(database: Database) -> psutil.Process:
     (found,) = (
         child
         for child in psutil.Process().children()
-        if any("sql_worker" in part for part in child.cmdline())
+        if child.status() != psutil.STATUS_ZOMBIE and any("sql_worker" in part for part in child.cmdline())
     )
     return found
 

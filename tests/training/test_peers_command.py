@@ -253,7 +253,9 @@ def test_other_base_weights_are_rejected_at_the_join(task, folder):
     with ExitStack() as stack:
         for number in range(2):
             write_bindings(device := private_folder(folder / str(number)), bindings)
-            stack.callback(fork_agent(device, number, "--model", str(model), *LOCAL).kill)
+            process = fork_agent(device, number, "--model", str(model), *LOCAL)
+            stack.callback(process.wait)
+            stack.callback(process.kill)
         run = start_run(recipe, folder / "run", folder / "0")
         request = {"invitation": str(run.invite(1, 1)), "recipe": recipe.to_json()}
         original = (file := model / "model.safetensors").rename(folder / "original")

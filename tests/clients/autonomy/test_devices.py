@@ -36,6 +36,7 @@ def start(tmp_path):
 
         def start_device(number):
             process = fork_agent(tmp_path / str(number), number, "--direct", "127.0.0.1:0")
+            stack.callback(process.wait)
             stack.callback(process.kill)
             return process
 

@@ -11,7 +11,6 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Protocol
 
-import agent_template
 from flwr.app import ConfigRecord, RecordDict
 
 from clients.protocol.messages import CONFIG, MAIL, NEWEST, NONCE, ROUND, pack_envelopes, pack_greeting
@@ -35,11 +34,12 @@ class Process(Protocol):
 
 def start_agent(folder: Path, number: int, *options: str) -> subprocess.Popen[bytes]:
     """`python -m clients.service.agent_process`, answering."""
-    arguments, log = _prepare(folder, number, options)
+    folder.mkdir(mode=0o700, exist_ok=True)
+    arguments = ["--device", str(folder), "--number", str(number), *options]
     environment = os.environ | {
         "PYTHONPATH": os.pathsep.join([os.getcwd(), os.environ.get("PYTHONPATH", "")])
     }
-    with log.open("ab") as output:
+    with (folder / "agent.log").open("ab") as output:
         process = subprocess.Popen(
             [sys.executable, "-m", "clients.service.agent_process", *arguments],
             stdout=output,
@@ -51,17 +51,11 @@ def start_agent(folder: Path, number: int, *options: str) -> subprocess.Popen[by
 
 
 def fork_agent(folder: Path, number: int, *options: str) -> Process:
-    """The same, forked from a process that has loaded torch and the model (`agent_template.py`)."""
-    arguments, log = _prepare(folder, number, options)
-    process = agent_template.fork_agent(arguments, log)
-    _await_answer(process, folder)
-    return process
+    """The same, forked from a process that has loaded the libraries (`warm_start.py`)."""
+    from warm_start import warm_starts  # scripts import this module without that folder on their path
 
-
-def _prepare(folder: Path, number: int, options: tuple[str, ...]) -> tuple[list[str], Path]:
-    """Arguments and log of an agent process."""
-    folder.mkdir(mode=0o700, exist_ok=True)
-    return ["--device", str(folder), "--number", str(number), *options], folder / "agent.log"
+    with warm_starts():
+        return start_agent(folder, number, *options)
 
 
 def _await_answer(process: Process, folder: Path) -> None:
