@@ -274,6 +274,7 @@ def test_autonomous_cohorts_keep_their_own_checkpoints(job, tmp_path, absent):
 
 
 @pytest.mark.integration
+@pytest.mark.warm
 def test_two_tokenizers_train_resume_and_export(job, tmp_path):
     models, folder = [job.model, *job.other_models], tmp_path / "run"
     sf.train(

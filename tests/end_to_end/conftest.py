@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
 from empty_store import empty_store
 from in_this_process import run_here
+from warm_start import warm_starts
 
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.config.recipe import load_recipe
@@ -30,7 +32,9 @@ def symphony_home(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 @pytest.fixture(scope="session")
 def superlink(symphony_home: Path) -> Iterator[SuperLink]:
-    with private_superlink() as link:
+    with ExitStack() as stack:
+        with warm_starts():
+            link = stack.enter_context(private_superlink())
         yield link
 
 

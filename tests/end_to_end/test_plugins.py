@@ -30,6 +30,7 @@ def test_a_run_with_all_of_them(play: Callable[..., dict[str, Any]], tmp_path: P
 
 
 @pytest.mark.slow
+@pytest.mark.warm
 def test_a_run_in_process(symphony_home: Path) -> None:
     _check(api.run(MINE, SMALL, in_process=True, progress=None))
 
@@ -48,6 +49,7 @@ def _check(result: api.Result) -> None:
 
 
 @pytest.mark.weekly
+@pytest.mark.warm
 def test_through_flower_it_is_the_same(symphony_home: Path) -> None:
     here = api.run(MINE, in_process=True, progress=None)
     through = api.run(MINE, progress=None)

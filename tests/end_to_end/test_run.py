@@ -52,6 +52,7 @@ def test_fedavg_in_bfloat16_halves_the_bytes_and_rounds_the_adapter(play: Run, t
 UNABLE = ("model.device=cuda:77", "limits.wait_for_nodes=60")
 
 
+@pytest.mark.warm
 def test_a_run_that_cannot_work_is_booked_as_failed(play: Run, tmp_path: Path) -> None:
     with pytest.raises(RuntimeError, match="missing 0, 1, 2; rejected: .*cuda:77"):
         play("smoke", *UNABLE)

@@ -10,6 +10,8 @@ import pytest
 
 import symphony_fl as sf
 
+pytestmark = pytest.mark.warm
+
 SMALL = """
     agents=2 tasks.skills=[reverse,swap] rounds=3 learner.steps=4 selfplay.bootstrap=150
     tasks.held_out=50 tasks.evaluate_every=3 tracking.agents=false tracking.plots=false

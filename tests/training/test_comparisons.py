@@ -4,19 +4,27 @@ import json
 from itertools import permutations
 
 import pytest
+from empty_store import empty_store
 from in_this_process import play
 
 from symphony_fl.cli import watched
 from symphony_fl.cli.main import main
 from symphony_fl.experiment.tuning import TUNING_SEED
 from symphony_fl.reports.tables import comparison, summary_table
+from symphony_fl.storage.private import private_folder
 from symphony_fl.training.plan import TrainRequest, plan_training, save_recipe
 
 SMALL = "agents=2 rounds=2 learner.steps=2 learner.prompts=1 learner.samples=2 tracking.plots=false".split()
 
 
 @pytest.fixture
-def started(tmp_path, monkeypatch):
+def home(tmp_path, monkeypatch):
+    empty_store(private_folder(tmp_path / "home"))
+    monkeypatch.setenv("SYMPHONY_HOME", str(tmp_path / "home"))
+
+
+@pytest.fixture
+def started(home, tmp_path, monkeypatch):
     """The recipes that commands have run. They run in this process, which saves starting others."""
     recipes = []
 
@@ -25,7 +33,6 @@ def started(tmp_path, monkeypatch):
             recipes.append(recipe)
             yield name, play(recipe, tmp_path / f"run{len(recipes)}")
 
-    monkeypatch.setenv("SYMPHONY_HOME", str(tmp_path / "home"))
     monkeypatch.setattr(watched, "run_each", run_each)
     return recipes
 
@@ -111,8 +118,7 @@ def test_a_difference_within_its_interval_is_marked():
 
 @pytest.mark.integration
 @pytest.mark.parametrize(("rate", "diverges"), [(0.5, True), (1e-3, False)])
-def test_a_diverging_run_stops_and_names_the_rate(tmp_path, monkeypatch, caplog, rate, diverges):
-    monkeypatch.setenv("SYMPHONY_HOME", str(tmp_path / "home"))
+def test_a_diverging_run_stops_and_names_the_rate(home, tmp_path, caplog, rate, diverges):
     words = map("".join, permutations("abcde", 3))
     (tmp_path / "rows.csv").write_text(
         "prompt,answer\n" + "".join(f"<reverse>{one}=,{one[::-1]}\n" for one in words)

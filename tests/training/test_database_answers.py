@@ -171,6 +171,7 @@ def test_a_folder_is_detected_and_a_misspelt_exclusion_is_rejected(plan, tmp_pat
 
 
 @pytest.mark.integration
+@pytest.mark.warm
 def test_predict_load_and_exports_return_rows(chat_model, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     options = ["--model", chat_model, "--run-dir", "run", f"tracking.uri={empty_store(tmp_path)}"]

@@ -223,6 +223,7 @@ def test_an_agent_that_is_killed_at_any_write_resumes_to_the_same_adapter(plan, 
 
 
 @pytest.mark.integration
+@pytest.mark.warm
 def test_train_eval_chat_ask_and_export(chat_model, shop, tmp_path, capsys, monkeypatch):
     pets = run_script(
         tmp_path / "pets.db", "CREATE TABLE pets (name, legs); INSERT INTO pets VALUES ('Rex', 4), ('Al', 2);"

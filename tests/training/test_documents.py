@@ -112,6 +112,7 @@ def test_bad_arguments_name_the_fix(
 
 
 @pytest.mark.integration
+@pytest.mark.warm
 def test_train_eval_and_export(chat_model, tmp_path, capsys):
     run, folder = str(tmp_path / "run"), write_documents(tmp_path / "docs")
     options = ["--model", chat_model, "--agents", "2", "--in-process", "--run-dir", run]

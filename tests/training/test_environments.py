@@ -15,6 +15,7 @@ import in_this_process
 import numpy as np
 import pytest
 from chat_models import save_chat_model
+from empty_store import empty_store
 from episodes import call, plan_episodes, play_scripts, write_vault
 from family_models import FAMILIES, save_family
 from in_this_process import play
@@ -235,6 +236,7 @@ def test_devices_with_different_tools_train_together_and_keep_their_episodes(
 
 
 @pytest.mark.integration
+@pytest.mark.warm
 def test_a_run_resumes_exactly_and_is_used(caller, tmp_path, monkeypatch, capsys):
     import mlflow
 
@@ -242,7 +244,8 @@ def test_a_run_resumes_exactly_and_is_used(caller, tmp_path, monkeypatch, capsys
     from symphony_fl.serving.responder import Responder
 
     data, env = write_vault(tmp_path)
-    store, rewards = f"sqlite:///{tmp_path}/mlflow.db", [f"{tmp_path}/vault.py:count_turns"]
+    store = empty_store(tmp_path)
+    rewards = [f"{tmp_path}/vault.py:count_turns"]
     overrides = [
         *SHORT,
         "rounds=2",

@@ -180,6 +180,7 @@ def test_a_dry_run_saves_the_recipe_and_never_overwrites_one(chat_model, write_t
 
 
 @pytest.mark.integration
+@pytest.mark.warm
 def test_a_dataset_without_answers_trains_on_a_callable_reward(chat_model, tmp_path):
     from datasets import Dataset
 

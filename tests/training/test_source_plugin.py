@@ -29,6 +29,7 @@ def test_the_guide_shows_the_whole_example():
 
 
 @pytest.mark.integration
+@pytest.mark.warm
 def test_a_plugins_source_trains_evaluates_and_predicts(chat_model, tmp_path):
     def run(*words):  # in a process of its own, which must load the plug-in from the recipe
         done = subprocess.run([sys.executable, *words], cwd=tmp_path, capture_output=True, text=True)

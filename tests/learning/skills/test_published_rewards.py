@@ -234,6 +234,7 @@ def test_verl_rows_train_with_compute_score(model):
 
 
 @pytest.mark.integration
+@pytest.mark.warm
 def test_the_api_and_eval_take_every_form(model):
     rewards = ["rewards.py:chat_style", "rewards:Judge"]
     run = sf.train(
