@@ -29,6 +29,8 @@ from symphony_fl.launch.local_superlink import LaunchError
 from symphony_fl.launch.runtime import InProcess
 from symphony_fl.metrics.history import History
 
+pytestmark = pytest.mark.warm
+
 Run = Callable[..., dict[str, Any]]
 weekly = partial(pytest.param, marks=pytest.mark.weekly)
 NO_PLOTS = "tracking.plots=false"  # plots take seconds per run
@@ -62,7 +64,7 @@ TAUGHT = ("feedback=lessons", "feedback.source=taste", "feedback.source.records=
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("taught", [(), weekly(TAUGHT)], ids=["tasks", "feedback"])
+@pytest.mark.parametrize("taught", [(), TAUGHT], ids=["tasks", "feedback"])
 def test_killed_while_agents_learn_and_resumed(play: Run, tmp_path: Path, taught: tuple[str, ...]) -> None:
     """kill -9 of the process that runs the strategy: its workers end with it, and at most the round is lost. Then of
     one worker, in a resumed run: nothing is lost."""
@@ -93,7 +95,7 @@ def test_killed_while_agents_learn_and_resumed(play: Run, tmp_path: Path, taught
     assert resumed["accuracy_after"] == calm["accuracy_after"]
 
 
-@pytest.mark.weekly
+@pytest.mark.slow
 @pytest.mark.parametrize("architecture", ["gpt2", "qwen2", "gemma", "phi"])
 def test_other_architectures_run_and_resume(play: Run, tmp_path: Path, architecture: str) -> None:
     """Small random models: of 256 guesses at one letter a few are right, and an adapter learns from these."""
@@ -194,7 +196,7 @@ def test_the_adapters_are_those_of_a_run_through_flower(
         assert here[name] == through[name], name
 
 
-@pytest.mark.weekly
+@pytest.mark.slow
 @pytest.mark.parametrize("first", ["flower", "in-process"])
 def test_begun_in_one_way_and_resumed_in_the_other(play: Run, tmp_path: Path, first: str) -> None:
     overrides = ("rounds=12", "tasks.evaluate_every=12", NO_PLOTS)

@@ -15,10 +15,12 @@ from random_models import save_random_model
 
 from clients.home.home import Home
 
+pytestmark = pytest.mark.warm
+
 SYMPHONY = [sys.executable, "-m", "symphony_fl.cli.main"]
 
 
-@pytest.mark.weekly
+@pytest.mark.integration
 def test_killed_4_bit_run_resumes_exactly_and_exports(
     symphony_home: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -22,6 +22,8 @@ from symphony_fl.build.checks import check_recipe
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.launch.flower import prepare_folder
 
+pytestmark = pytest.mark.warm
+
 Run = Callable[..., dict[str, Any]]
 
 
@@ -44,16 +46,26 @@ def _rounds(folder: Path) -> list[int]:
     return [0 if state is None else state.round for state in states]
 
 
+def _identify_commits(folder: Path) -> dict[Path, int]:
+    return {file: file.stat().st_mtime_ns for file in folder.glob("agents/*/state*.safetensors")}
+
+
 def _wait_for_round(
     folder: Path, number: int, process: subprocess.Popen[bytes], timeout: float = float("inf")
 ) -> None:
     deadline = time.monotonic() + timeout
-    while min(_rounds(folder), default=0) < number and process.poll() is None and time.monotonic() < deadline:
+    loaded = None
+    while process.poll() is None and time.monotonic() < deadline:
+        commits = _identify_commits(folder)
+        if commits != loaded:  # loading the homes at every poll would starve the run
+            loaded = commits
+            if min(_rounds(folder), default=0) >= number:
+                return
         time.sleep(0.05)
 
 
 def _killed_and_resumed(
-    run: Run,
+    play: Run,
     tmp_path: Path,
     kills: int,
     rounds: int,
@@ -61,9 +73,9 @@ def _killed_and_resumed(
     more: tuple[str, ...] = (),
     spread: int = 1,
 ) -> None:
-    """`run` gives the undisturbed result. `spread` is how many rounds the agents of the recipe may be apart."""
+    """`play` gives the undisturbed result. `spread` is how many rounds the agents of the recipe may be apart."""
     overrides = (f"rounds={rounds}", "tasks.evaluate_every=2", *more)
-    calm = run(recipe, *overrides, folder="calm")
+    calm = play(recipe, *overrides, folder="calm")
     folder, log = tmp_path / "killed", tmp_path / "killed.log"
     rng = np.random.default_rng(kills)
     before = 0
@@ -132,19 +144,19 @@ def test_killed_once_between_rounds_and_resumed(play: Run, tmp_path: Path) -> No
     _killed_and_resumed(play, tmp_path, kills=1, rounds=8)
 
 
-@pytest.mark.weekly
-def test_killed_ten_times_and_resumed(run: Run, tmp_path: Path) -> None:
-    _killed_and_resumed(run, tmp_path, kills=10, rounds=30)
+@pytest.mark.integration
+def test_killed_ten_times_and_resumed(play: Run, tmp_path: Path) -> None:
+    _killed_and_resumed(play, tmp_path, kills=10, rounds=30)
 
 
-@pytest.mark.weekly
-def test_a_trainer_and_its_workers_killed_and_resumed(run: Run, tmp_path: Path) -> None:
+@pytest.mark.integration
+def test_a_trainer_and_its_workers_killed_and_resumed(play: Run, tmp_path: Path) -> None:
     """The trainer is at a step, its workers at the next; a kill may find it one behind that."""
     more = ("agents=3", "learner.prompts=8", "tasks.held_out=2", "strategy.momentum=0.3")
-    _killed_and_resumed(run, tmp_path, 3, 16, "async2_decentralized", more, spread=2)
+    _killed_and_resumed(play, tmp_path, 3, 16, "async2_decentralized", more, spread=2)
 
 
-@pytest.mark.weekly
-def test_a_tree_of_relays_killed_and_resumed(run: Run, tmp_path: Path) -> None:
+@pytest.mark.integration
+def test_a_tree_of_relays_killed_and_resumed(play: Run, tmp_path: Path) -> None:
     more = ("agents=4", "exchange.rule=tree", "exchange.rule.fan_in=2", "exchange.selection=dense")
-    _killed_and_resumed(run, tmp_path, 2, 16, more=(*more, "tracking.plots=false"))
+    _killed_and_resumed(play, tmp_path, 2, 16, more=(*more, "tracking.plots=false"))
