@@ -10,8 +10,11 @@ READY := $(VENV)/.ready
 export OMP_NUM_THREADS := 1
 # Set in many containers. A run and the tests start many processes, and each would compile all it imports.
 unexport PYTHONDONTWRITEBYTECODE
+# Three workers keep two cores busy, because many tests wait for other processes.
+WORKERS := 3
+PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist loadfile --no-loadscope-reorder --durations 20
 
-.PHONY: install run demo test test-integration test-slow test-all lint docs scorecard dashboard interpreters constraints audit clean
+.PHONY: install run demo test-programs test test-integration test-slow test-all style lint docs scorecard dashboard interpreters constraints audit clean
 
 run: $(RUNTIME)  ## train four agents with the default recipe
 	$(BIN)/symphony run default
@@ -21,25 +24,32 @@ install: $(RUNTIME)  ## install the symphony command into .venv
 demo: $(VENV)/.extra-gateway  ## serve agents that learn from requests, with the web console
 	$(BIN)/symphony demo --run-dir build/demo
 
-test: $(READY)  ## run the fast tests
-	$(BIN)/python -m pytest -m "not slow" -n 3 --dist loadfile --no-loadscope-reorder
-
-test-integration: $(READY)  ## run the slow tests that CI requires; a skipped test fails
+test-programs:  ## install the programs that slow tests need
 	bash scripts/install_chromium.sh
 	bash scripts/install_postgres.sh
-	$(BIN)/python -m pytest -m integration -n 3 --dist loadfile --no-loadscope-reorder --fail-on-skip --durations 20
+
+ifdef WITH_INTEGRATION
+test: $(READY) test-programs  ## run the fast and integration tests in one session, as CI does
+	$(PYTEST) -m "not slow or integration" --require-integration --record-durations build/durations.json
+else
+test: $(READY)  ## run the fast tests
+	$(PYTEST) -m "not slow"
+endif
+
+test-integration: $(READY) test-programs  ## run the slow tests that CI requires; a skipped test fails
+	$(PYTEST) -m integration --require-integration
 
 test-slow: $(READY)  ## run the remaining slow tests, as the weekly workflow does
 	$(BIN)/python -m pytest -m "slow and not integration" -n 2 --dist loadfile --durations 20
 
-test-all: $(READY)  ## run every test, with many examples per property
-	bash scripts/install_chromium.sh
-	bash scripts/install_postgres.sh
-	SYMPHONY_TESTS=thorough $(BIN)/python -m pytest -n 3 --dist loadfile
+test-all: $(READY) test-programs  ## run all that CI leaves out: the other slow tests, and every example of each property
+	SYMPHONY_TESTS=thorough $(PYTEST) -m "(slow and not integration) or thorough"
 
-lint: $(READY)
+style: $(READY)  ## run ruff
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
+
+lint: style  ## run ruff and mypy
 	$(BIN)/mypy
 
 docs: $(VENV)/.extra-docs  ## build the documentation site in build/site
