@@ -31,7 +31,7 @@ from symphony_fl.learning.model.hardware import is_cpu, probe_hardware
 from symphony_fl.learning.model.memory_budget import CPU_PASS_BYTES, EFFICIENT_CHUNK, MemoryPlan
 from symphony_fl.learning.model.model_check import chosen_device
 from symphony_fl.learning.model.model_metadata import read_model_metadata
-from symphony_fl.learning.privacy.pass_size import SAMPLED_UNITS, fit_records
+from symphony_fl.learning.privacy.pass_size import count_sampled_units, fit_records
 from symphony_fl.training.scaling import count_parameters
 
 if TYPE_CHECKING:
@@ -177,7 +177,7 @@ def _estimate_private_step(recipe: Recipe, costs: Costs) -> float:
     if supervised := getattr(learner, "supervised", 0):
         passes = math.ceil(supervised / _count_pass_rows(recipe, costs))
         return max(share * costs.train(supervised), passes * shortest_pass)
-    batches = math.ceil(learner.prompts / SAMPLED_UNITS)
+    batches = math.ceil(learner.prompts / count_sampled_units(has_tools=recipe.tasks.rows[0].has_tools))
     sampling = batches * costs.sample(learner.prompts / batches, learner.samples)
     return sampling + learner.prompts * max(share * costs.train(1, learner.samples), shortest_pass)
 

@@ -7,9 +7,10 @@ from dataclasses import replace
 import numpy as np
 import pytest
 import torch
+from episodes import plan_episodes, write_vault
 
 from symphony_fl.build.components import build_row_skill
-from symphony_fl.build.learners import recipe_learner, recipe_start
+from symphony_fl.build.learners import recipe_learner, recipe_policy, recipe_start
 from symphony_fl.build.privacy import make_private
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import load_base
@@ -117,6 +118,17 @@ def test_one_more_unit_moves_the_sum_by_at_most_the_bound(build, kind, tmp_path,
         assert float(moved.norm()) == pytest.approx(0.01, rel=1e-3)
     if kind == "grpo":
         assert not flatten(learner.sum_clipped([7])).any()  # its reward raises
+        torch.testing.assert_close(flatten(learner.sum_clipped([7, 9])), flatten(learner.sum_clipped([9])))
+
+
+def test_the_episodes_of_two_units_never_share_a_batch(chat_model, tmp_path):
+    data, env = write_vault(tmp_path, rows=3)
+    limits = "tasks.rows.turn_tokens=2", "learner.max_new_tokens=4", "learner.samples=2", "learner.explore=0"
+    recipe = plan_episodes(chat_model, [data], *PRIVATE, *limits, env=env)
+    plain = recipe_learner(recipe, recipe_policy(recipe), 0, None, {})
+    learner = make_private(plain, recipe, 0, tmp_path, "run")
+    learner.sum_clipped([0, 1, 2])
+    assert len(learner.skill.load_toolkit()._busy) == 2
 
 
 def test_a_step_is_not_determined_by_the_seed_and_leaves_a_alone(build):

@@ -18,7 +18,7 @@ import numpy as np
 from symphony_fl.learning.privacy import mechanism
 from symphony_fl.learning.privacy.factors import drop_routed_factors, select_factors, train_only
 from symphony_fl.learning.privacy.mechanism import Gradient
-from symphony_fl.learning.privacy.pass_size import MAX_UNIT_ROWS, SAMPLED_UNITS
+from symphony_fl.learning.privacy.pass_size import MAX_UNIT_ROWS, count_sampled_units
 from symphony_fl.learning.privacy.targets import TargetGradients
 from symphony_fl.learning.report import LearnReport, Meter
 from symphony_fl.learning.rl.grpo import GRPO
@@ -107,8 +107,9 @@ class PrivateLearner:
 
     def _compute_policy_gradients(self, units: Sequence[DrawnUnit]) -> Iterator[Gradient]:
         """Yield each unit's GRPO gradient. Units are scored separately, since a reward may compare its inputs."""
-        for start in range(0, len(units), SAMPLED_UNITS):
-            for tasks, rollout in self._sample_groups(units[start : start + SAMPLED_UNITS]):
+        size = count_sampled_units(has_tools=self.skill.runs_tools)
+        for start in range(0, len(units), size):
+            for tasks, rollout in self._sample_groups(units[start : start + size]):
                 try:
                     scored, _ = self.grpo.score_rollout(tasks, rollout, self._step, Meter())
                     yield mechanism.sum_gradients(self.grpo.gradient.compute_losses(scored), self.parameters)

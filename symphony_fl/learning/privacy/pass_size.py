@@ -13,6 +13,11 @@ GRADIENT_BYTES = 8  # per record and trained parameter: float32, and one copy
 ENTRIES = 1 << 24  # elements of the gradients in a pass on a CPU, which gains nothing from more
 
 
+def count_sampled_units(*, has_tools: bool) -> int:
+    """Return how many units are sampled at once. Episodes of two could affect each other through their tools' state."""
+    return 1 if has_tools else SAMPLED_UNITS
+
+
 def fit_records(plan: MemoryPlan, trained: int, widths: tuple[int, int], rows: int = 1) -> int:
     """Return how many records fit a pass. Each has `rows` rows of these token counts, and `trained` parameters."""
     record_bytes = GRADIENT_BYTES * trained
