@@ -37,6 +37,11 @@ def write_labels(folder, count=7):
     return folder / "rows.csv", {}
 
 
+def write_labels_with_test(folder):
+    (folder / "test.csv").write_text("text,label\n" + "".join(f"test {n},kind_{n % 7}\n" for n in range(14)))
+    return write_labels(folder)[0], {"test": str(folder / "test.csv")}
+
+
 def write_slots(folder):
     rows = [
         {"prompt": f"{verb} {n} now", "answer": json.dumps({"intent": verb, "slots": {slot: str(n)}})}
@@ -58,7 +63,8 @@ STAND_INS = {
     "reading": write_facts,
     "assistant": write_assistant,
     **dict.fromkeys(("spider", "wikisql"), lambda folder: (DATA / "shop.sqlite", {})),
-    **dict.fromkeys(("snips", "private", "private-grpo", "cohorts"), write_labels),
+    **dict.fromkeys(("snips", "cohorts"), write_labels),
+    **dict.fromkeys(("private", "private-grpo"), write_labels_with_test),
 }
 FITTED = {  # to the machine and the data
     "private": ("supervised", "max_new_tokens"),

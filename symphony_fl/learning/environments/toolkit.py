@@ -17,6 +17,7 @@ import sys
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from copy import deepcopy
 from functools import lru_cache, partial
 from pathlib import Path
 from statistics import mode
@@ -118,7 +119,7 @@ class Toolkit:
         """Start an episode, and return the text for its prompt. With `pads`, a missing column is None."""
         if not self.env:
             return ""
-        values = self.bind(row, pads=pads)
+        values = deepcopy(self.bind(row, pads=pads))  # the episodes of a group have the same row
         with _seed_globals(seed):
             text = self._set_up("reset", partial(instance.reset, **values), seconds)
         if not isinstance(text, str | None):

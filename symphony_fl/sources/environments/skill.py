@@ -125,7 +125,7 @@ class EnvironmentSkill(PromptAnswer):
         def render(opening: str) -> Prompt:
             """Return the prompt with the text from `reset`, which a request replaces if it is a generated task."""
             added = "" if is_request and self.generated_tasks else tool_format.escape(opening)
-            opened = [*messages[:-1], messages[-1] | {"content": messages[-1]["content"] + added}]
+            opened = _append_text(messages, added)
             prompt = form.render_messages(
                 base, *tool_format.offer_tools(form.add_context(opened, history), signatures)
             )
@@ -206,7 +206,10 @@ class EnvironmentSkill(PromptAnswer):
             columns = {name: [row.get(name) for row in rows] for row in rows for name in row}
             call = partial(
                 self.rewards,
-                list(map(self.chat, tasks)),
+                [
+                    _append_text(self.chat(task), one.opening)
+                    for task, one in zip(tasks, episodes, strict=True)
+                ],
                 [episode.messages for episode in episodes],
                 [episode.ids for episode in episodes],
                 columns | ({"environments": instances} if self.env else {}),
@@ -220,6 +223,12 @@ class EnvironmentSkill(PromptAnswer):
         for index, reward in check_rewards(f"{self.env}.get_reward", own, len(own)).items():
             totals[index] = reward + (0.0 if math.isnan(totals[index]) else totals[index])
         return totals
+
+
+def _append_text(messages: Sequence[dict[str, str]], text: str) -> list[dict[str, str]]:
+    """Return the messages with the text from `reset` at the end of the last one."""
+    *earlier, last = messages
+    return [*earlier, last | {"content": last["content"] + text}]
 
 
 def _list_columns(example: Example | None) -> dict[str, Any]:

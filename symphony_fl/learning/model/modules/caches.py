@@ -10,10 +10,14 @@ from transformers.cache_utils import DynamicSlidingWindowLayer
 
 from symphony_fl.learning.model.key_values import ReorderingKeyValues
 
+_ATTENTION_TYPES = {"attention", "full_attention", "sliding_attention"}
+
 
 def can_fork_cache(model: Any) -> bool:
     """Return whether the cache holds only keys and values, so that its rows can be copied and differentiated."""
-    if getattr(model, "_is_stateful", False):
+    # A family that allows recurrent layers is marked as stateful even if this model lists none.
+    layer_types = set(getattr(model.config.get_text_config(), "layer_types", None) or ["unknown"])
+    if getattr(model, "_is_stateful", False) and not layer_types <= _ATTENTION_TYPES:
         return False
     if not getattr(model, "_supports_default_dynamic_cache", lambda: True)():
         return False

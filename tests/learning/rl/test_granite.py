@@ -1,0 +1,39 @@
+"""A Granite model without recurrent layers shares its prompts as a Llama does."""
+
+from random_policies import compute_gradient, compute_reference_logprobs, create_policy, measure_error
+
+from symphony_fl.learning.rl.batches import encoded
+from symphony_fl.learning.rl.sampling import generate
+
+GRANITE = {"layer_types": ["attention"] * 2, "num_local_experts": 0, "position_embedding_type": "rope"}
+PAIRS = [
+    (f"the same start of some length, then {text}", answer)
+    for text in ("x", "yes")
+    for answer in ("ab", "cde")
+]
+
+
+def count_read_tokens(policy):
+    """Count the tokens that sampling and scoring read, without the placeholder that applies a logit scale."""
+    sizes = []
+    tokenizer = policy.base.tokenizer
+    with policy.model.get_input_embeddings().register_forward_pre_hook(
+        lambda _, ids: sizes.append(ids[0].numel())
+    ):
+        prompts = [prompt for prompt, _ in PAIRS]
+        generate(policy.forward(train=False), tokenizer, prompts, max_new_tokens=1, temperature=1.0, seed=0)
+        encoded(tokenizer, PAIRS, policy.base.device).logprobs(policy.forward(train=True))
+    return sum(size for size in sizes if size > 1)
+
+
+def test_granite_reads_as_few_tokens_as_a_llama():
+    llama = count_read_tokens(create_policy("llama", {"plain": False}))
+    assert count_read_tokens(create_policy("granitemoehybrid", **GRANITE)) == llama
+    assert count_read_tokens(create_policy("granitemoehybrid")) > 2 * llama
+
+
+def test_shared_prompts_give_the_gradient_of_whole_rows():
+    policy = create_policy("granitemoehybrid", **GRANITE)
+    rows = encoded(policy.base.tokenizer, PAIRS, policy.base.device)
+    shared = compute_gradient(policy, rows.logprobs(policy.forward(train=True)))
+    assert measure_error(shared, compute_gradient(policy, compute_reference_logprobs(policy, rows))) < 1e-4
