@@ -6,7 +6,7 @@ equal budgets give equal micro-batches and reproducible results.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
 from typing import Any, Literal
@@ -98,6 +98,8 @@ class ModelShape:
         state = read("linear_num_value_heads") * read("linear_key_head_dim") * read(
             "linear_value_head_dim"
         ) + read("mamba_expand", "expand") * hidden * read("mamba_d_state", "state_size")
+        if has_only_attention(config.get("layer_types")):
+            state = 0
         vocabulary = read("vocab_size", default=1)
         item_size = 4 if dtype == "float32" else 2
         weights = parameters * item_size
@@ -121,6 +123,11 @@ class ModelShape:
             item_size=item_size,
             device=device,
         )
+
+
+def has_only_attention(layer_types: Sequence[str] | None) -> bool:
+    """Return whether a model lists its layers, and none is recurrent, whatever its family allows."""
+    return set(layer_types or ["unknown"]) <= {"attention", "full_attention", "sliding_attention"}
 
 
 def estimate_pass_bytes(

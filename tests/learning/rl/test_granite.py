@@ -37,3 +37,8 @@ def test_shared_prompts_give_the_gradient_of_whole_rows():
     rows = encoded(policy.base.tokenizer, PAIRS, policy.base.device)
     shared = compute_gradient(policy, rows.logprobs(policy.forward(train=True)))
     assert measure_error(shared, compute_gradient(policy, compute_reference_logprobs(policy, rows))) < 1e-4
+
+
+def test_only_recurrent_layers_need_memory_for_a_state():
+    assert create_policy("granitemoehybrid", **GRANITE).forward(train=True).shape.state_width == 0
+    assert create_policy("granitemoehybrid").forward(train=True).shape.state_width > 0

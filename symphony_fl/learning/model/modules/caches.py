@@ -9,15 +9,14 @@ from transformers import DynamicCache, DynamicLayer
 from transformers.cache_utils import DynamicSlidingWindowLayer
 
 from symphony_fl.learning.model.key_values import ReorderingKeyValues
-
-_ATTENTION_TYPES = {"attention", "full_attention", "sliding_attention"}
+from symphony_fl.learning.model.memory_budget import has_only_attention
 
 
 def can_fork_cache(model: Any) -> bool:
     """Return whether the cache holds only keys and values, so that its rows can be copied and differentiated."""
     # A family that allows recurrent layers is marked as stateful even if this model lists none.
-    layer_types = set(getattr(model.config.get_text_config(), "layer_types", None) or ["unknown"])
-    if getattr(model, "_is_stateful", False) and not layer_types <= _ATTENTION_TYPES:
+    layer_types = getattr(model.config.get_text_config(), "layer_types", None)
+    if getattr(model, "_is_stateful", False) and not has_only_attention(layer_types):
         return False
     if not getattr(model, "_supports_default_dynamic_cache", lambda: True)():
         return False
