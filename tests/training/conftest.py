@@ -45,7 +45,7 @@ def plan(chat_model):
 def play_on_devices(chat_model, tmp_path):
     """Run a recipe on a device per bindings, and return all bytes that reached the server."""
 
-    def run(recipe, bindings):
+    def run(recipe, bindings, *options):
         from device import fork_agent
         from flwr.app import Message
         from in_this_process import play
@@ -66,7 +66,7 @@ def play_on_devices(chat_model, tmp_path):
             for number, (device, own) in enumerate(zip(devices, bindings, strict=True)):
                 device.mkdir(mode=0o700, exist_ok=True)
                 write_bindings(device, own)
-                processes.append(fork_agent(device, number, "--model", chat_model))
+                processes.append(fork_agent(device, number, "--model", chat_model, *options))
             assert play(recipe, tmp_path / "run", relay)["status"] == "completed"
         finally:
             for process in processes:

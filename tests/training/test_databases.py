@@ -23,7 +23,7 @@ from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_pol
 from symphony_fl.build.preflight import preflight
 from symphony_fl.build.proposers import choose_places
 from symphony_fl.cli.main import main
-from symphony_fl.config.allowed import Allowed
+from symphony_fl.config.allowed import REAL_CELLS, Allowed
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.edge.bindings import parse_bindings
 from symphony_fl.learning.memory.episodes import Counts
@@ -263,7 +263,7 @@ def test_no_name_or_cell_leaves_a_device(chat_model, shop, tmp_path, play_on_dev
     bindings = [
         parse_bindings([f"shop={files[n]}"], [], [], [], questions * n, ["shop=self"]) for n in range(2)
     ]
-    sent = play_on_devices(recipe, bindings)
+    sent = play_on_devices(recipe, bindings, f"--source={REAL_CELLS}")
     assert len(read_adapters(tmp_path / "run")) == 4
     for text in (b"zorvath", b"quill", b"customers", b"home city", b"years old", b"select "):
         assert text not in sent.lower()
