@@ -1,4 +1,4 @@
-"""What a member knows of everyone's rounds and speeds, and the warnings of its summary."""
+"""A member's record of everyone's rounds and speeds, and the warnings of its summary."""
 
 from __future__ import annotations
 
