@@ -76,7 +76,7 @@ def _list_evaluations(folder: Path) -> list[Measured]:
     skills = _read_json(folder / "recipe.json")["tasks"]["skills"]
     by_round: dict[int, dict[str, dict[str, float]]] = defaultdict(dict)
     for event in _read_events(folder / HISTORY, "evaluate"):
-        scored = skills if "accuracy/mean" in event["metrics"] else ()
+        scored = [skill for skill in skills if f"accuracy/{skill}" in event["metrics"]]
         scores = {skill: float(event["metrics"][f"accuracy/{skill}"]) for skill in scored}
         by_round[event["round"]][roster[str(event["agent"])]["did"]] = scores
     return [
