@@ -78,9 +78,13 @@ class BudgetedForward(Forward, ABC):
     ----------
     forks_cache : whether the rows of a cache can be copied cheaply and with gradient.
     trains_head : whether the output layer has trained parameters.
+    reads_trees : whether `read_rows` takes a boolean mask [B, 1, n, n] of the tokens that each token attends to.
+    shares_cache : whether the cache stores the common start of its rows once.
     """
 
     forks_cache: bool = True
+    reads_trees: bool = False
+    shares_cache: bool = False
     trains_head: bool
 
     @cached_property
@@ -115,6 +119,8 @@ class LlamaForward(BudgetedForward):
         self.device = llama.embedding.device
         self.context = llama.context
         self.allows_gaps = True
+        self.reads_trees = True
+        self.shares_cache = llama.is_wide
         self.trains_head = llama.head.a is not None
 
     def compute_shape(self) -> ModelShape:
@@ -155,7 +161,7 @@ class LlamaForward(BudgetedForward):
         return llama_states(self.llama, ids, mask, positions, None, checkpointed=checkpointed)
 
     def project(self, states: torch.Tensor) -> torch.Tensor:
-        return self.llama.head(states)
+        return self.llama.project(states)
 
     def new_cache(self) -> KeyValues:
         """Create an empty cache. For a wide model, it stores a prompt once for all rows that continue it."""

@@ -1,6 +1,6 @@
 """The forward pass of a Llama with adapters, as plain functions over tensors.
 
-It matches transformers' `LlamaForCausalLM` up to rounding with fewer operations, since a small model spends
+It matches transformers' Llama and dense Granite 4 up to rounding with fewer operations, since a small model spends
 most of a step in the modules' Python overhead. `forward_choice.py` decides which models use it, and
 `symphony bench learn` measures both.
 
@@ -23,8 +23,8 @@ R non-padding tokens among the B n new ones.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import Any
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
 
 import torch
 from torch.nn.functional import embedding, linear, scaled_dot_product_attention, silu
@@ -35,6 +35,15 @@ from symphony_fl.learning.model.packed_linear import apply_linear
 
 PACKED_FROM = 256
 """The hidden size from which a model counts as wide. SmolLM2 has 576, the toy model 96."""
+QUERY_BLOCK = 768  # longer inputs attend in blocks, which skip the keys after them
+
+
+class Multipliers(NamedTuple):
+    """The constant factors by which a Granite differs from a Llama."""
+
+    embedding: float = 1.0
+    residual: float = 1.0
+    logits: float = 1.0
 
 
 @dataclass(frozen=True)
@@ -105,7 +114,7 @@ class Llama:
     norm: torch.Tensor
     head: Projection
     inverse_frequencies: torch.Tensor  # [D / 2]
-    attention_scaling: float  # of the rotary embedding; 1 except for YaRN
+    attention_scaling: float  # of the rotary embedding; 1 except for YaRN and Granite
     eps: float
     heads: int
     kv_heads: int
@@ -113,6 +122,11 @@ class Llama:
     context: int | None  # context length in tokens
     packs: bool = True  # whether padding may be dropped
     adapter_parameters: int = 0
+    multipliers: Multipliers = field(default_factory=Multipliers)
+
+    def project(self, states: torch.Tensor) -> torch.Tensor:
+        """Return the logits [..., V] of final states [..., hidden]."""
+        return self.head(_scale(states, self.multipliers.logits))
 
     @property
     def is_wide(self) -> bool:
@@ -180,7 +194,8 @@ def llama_states(
 ) -> torch.Tensor:
     """Return the final normalized states [B, n, hidden], 0 on padding. See `llama_logits` for the arguments.
 
-    ``checkpointed`` saves only each layer's input, and recomputes the layer in the backward pass.
+    ``checkpointed`` saves only each layer's input, and recomputes the layer in the backward pass. A boolean
+    ``mask`` [B, 1, n, n] names the earlier tokens that each token attends to.
     """
     tokens, x = _run_layers(llama, ids, mask, positions, cache, checkpointed)
     return tokens.padded(_apply_rms_norm(x, llama.norm, llama.eps))
@@ -206,8 +221,8 @@ def llama_logits(
     """
     tokens, x = _run_layers(llama, ids, mask, positions, cache)
     if last_only:
-        return llama.head(_apply_rms_norm(tokens.padded(x)[:, -1:], llama.norm, llama.eps))
-    return tokens.padded(llama.head(_apply_rms_norm(x, llama.norm, llama.eps)))
+        return llama.project(_apply_rms_norm(tokens.padded(x)[:, -1:], llama.norm, llama.eps))
+    return tokens.padded(llama.project(_apply_rms_norm(x, llama.norm, llama.eps)))
 
 
 def _run_layers(
@@ -224,14 +239,20 @@ def _run_layers(
     """
     bias = _build_attention_bias(mask, ids.shape[1])
     rotation = _compute_rotary(llama, positions)
-    tokens = Packing(mask[:, -ids.shape[1] :], drop=llama.packs and llama.is_wide)
+    present = mask[:, -ids.shape[1] :] if mask.dim() == 2 else torch.ones_like(ids)
+    tokens = Packing(present, drop=llama.packs and llama.is_wide)
     x = tokens.packed(embedding(ids, llama.embedding))  # [R, hidden], as everywhere outside attention
+    x = _scale(x, llama.multipliers.embedding)
 
     def apply_layer(x: torch.Tensor, layer_index: int) -> torch.Tensor:
         layer = llama.layers[layer_index]
         qkv = tokens.padded(layer.qkv(_apply_rms_norm(x, layer.attention_norm, llama.eps)))
-        x = x + layer.out(tokens.packed(_compute_attention(llama, qkv, rotation, bias, cache, layer_index)))
-        return x + _project_gated(layer.down, layer.gate_up(_apply_rms_norm(x, layer.mlp_norm, llama.eps)))
+        attended = layer.out(
+            tokens.packed(_compute_attention(llama, qkv, rotation, bias, cache, layer_index))
+        )
+        x = torch.add(x, attended, alpha=llama.multipliers.residual)
+        gated = _project_gated(layer.down, layer.gate_up(_apply_rms_norm(x, layer.mlp_norm, llama.eps)))
+        return torch.add(x, gated, alpha=llama.multipliers.residual)
 
     for layer_index in range(len(llama.layers)):
         if llama.is_wide and (layer_index == 0 or ids.shape[1] > 1):
@@ -247,6 +268,10 @@ def _project_gated(down: Projection, gate_up: torch.Tensor) -> torch.Tensor:
         return result
     gate, up = gate_up.chunk(2, dim=-1)
     return down(silu(gate) * up)
+
+
+def _scale(x: torch.Tensor, factor: float) -> torch.Tensor:
+    return x if factor == 1 else x * factor
 
 
 def _apply_rms_norm(x: torch.Tensor, weight: torch.Tensor, eps: float) -> torch.Tensor:
@@ -272,9 +297,9 @@ def _build_attention_bias(mask: torch.Tensor, new: int) -> torch.Tensor:
 
     Masked scores get the lowest float instead of -inf, because padding attends to nothing.
     """
-    visible = mask.bool()[:, None, None, None, :]
+    visible = mask.bool()[:, None, None, None, :] if mask.dim() == 2 else mask[:, None]
     if new > 1:
-        length = mask.shape[1]
+        length = mask.shape[-1]
         causal = torch.ones(new, length, dtype=torch.bool, device=mask.device).tril(length - new)
         visible = visible & causal
     lowest = torch.finfo(torch.float32).min
@@ -314,12 +339,28 @@ def _compute_attention(
     elif llama.is_wide and new == 1:
         mixed = scaled_dot_product_attention(queries, keys, values, bias[:, 0])
     elif llama.is_wide:
-        mixed = scaled_dot_product_attention(rotated_queries, keys, values, bias[:, 0], enable_gqa=True)
+        mixed = _attend_in_blocks(rotated_queries, keys, values, bias[:, 0])
     else:
         scores = torch.matmul(queries, keys.transpose(2, 3)).view(rows, kv_heads, -1, new, keys.shape[2])
         weights = torch.add(bias, scores, alpha=size**-0.5).softmax(dim=-1)
         mixed = torch.matmul(weights.view(rows, kv_heads, -1, keys.shape[2]), values)
     return mixed.reshape(rows, heads, new, size).transpose(1, 2).reshape(rows, new, heads * size)
+
+
+def _attend_in_blocks(
+    queries: torch.Tensor, keys: torch.Tensor, values: torch.Tensor, bias: torch.Tensor
+) -> torch.Tensor:
+    """Return the fused attention [B, H, n, D] under a causal bias [B, 1, n, L]."""
+    new = queries.shape[2]
+    if new <= QUERY_BLOCK:
+        return scaled_dot_product_attention(queries, keys, values, bias, enable_gqa=True)
+    blocks = []
+    for start in range(0, new, QUERY_BLOCK):
+        own = slice(start, start + QUERY_BLOCK)
+        seen = slice(keys.shape[2] - new + own.stop)
+        inputs = queries[:, :, own], keys[:, :, seen], values[:, :, seen], bias[:, :, own, seen]
+        blocks.append(scaled_dot_product_attention(*inputs, enable_gqa=True))
+    return torch.cat(blocks, dim=2)
 
 
 class _FoldedLinear(torch.autograd.Function):

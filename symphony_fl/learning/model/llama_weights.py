@@ -8,14 +8,21 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 import torch
 from safetensors import safe_open
 
-from symphony_fl.learning.model.llama_forward import Factors, Layer, Llama, Projection, side_by_side
+from symphony_fl.learning.model.llama_forward import (
+    Factors,
+    Layer,
+    Llama,
+    Multipliers,
+    Projection,
+    side_by_side,
+)
 from symphony_fl.learning.model.model_metadata import PROJECTIONS, list_llama_shapes
 
 _FILE = "model.safetensors"
@@ -78,11 +85,14 @@ class LlamaWeights:
     kv_heads: int
     head_size: int
     context: int | None  # context length in tokens
+    multipliers: Multipliers = field(default_factory=Multipliers)
+    mlp: tuple[str, ...] = PROJECTIONS[4:]  # the gate and up projections, which may be one layer, then down
 
     @property
     def projections(self) -> list[str]:
         """The names of all linear layers except the head."""
-        return [f"model.layers.{layer}.{name}" for layer in range(self.layers) for name in PROJECTIONS]
+        names = (*PROJECTIONS[:4], *self.mlp)
+        return [f"model.layers.{layer}.{name}" for layer in range(self.layers) for name in names]
 
     def with_adapters(self, adapters: Mapping[str, Factors]) -> Llama:
         """Build the model with these linear layers' adapters folded in."""
@@ -101,8 +111,8 @@ class LlamaWeights:
                 qkv=together(layer, *PROJECTIONS[:3]),
                 out=together(layer, PROJECTIONS[3]),
                 mlp_norm=self.tensors[f"{layer}.post_attention_layernorm.weight"],
-                gate_up=together(layer, *PROJECTIONS[4:6]),
-                down=together(layer, PROJECTIONS[6]),
+                gate_up=together(layer, *self.mlp[:-1]),
+                down=together(layer, self.mlp[-1]),
             )
 
         return Llama(
@@ -117,6 +127,7 @@ class LlamaWeights:
             kv_heads=self.kv_heads,
             head_size=self.head_size,
             context=self.context,
+            multipliers=self.multipliers,
             adapter_parameters=sum(factors.a.numel() + factors.b.numel() for factors in adapters.values()),
         )
 

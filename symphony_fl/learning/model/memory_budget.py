@@ -131,15 +131,22 @@ def has_only_attention(layer_types: Sequence[str] | None) -> bool:
 
 
 def estimate_pass_bytes(
-    shape: ModelShape, mode: Mode, prompts: int, rows: int, prompt_tokens: int, completion_tokens: int
+    shape: ModelShape,
+    mode: Mode,
+    prompts: int,
+    rows: int,
+    prompt_tokens: int,
+    completion_tokens: int,
+    shared: int = 0,
 ) -> int:
     """Estimate the peak bytes of one pass over ``rows`` completions that share ``prompts`` prompts.
 
     Token counts are per sequence. The weights and the chunk of logits (`MemoryPlan.chunk_tokens`) are excluded.
+    The first ``shared`` tokens of all prompts are read and cached once.
     """
     length = prompt_tokens + completion_tokens
     new = 1 if mode == "sample" else completion_tokens
-    tokens = prompts * prompt_tokens + rows * new
+    tokens = shared + prompts * (prompt_tokens - shared) + rows * new
     pairs = tokens * length
     layer = 4 * (
         tokens * shape.activation_width + rows * length * shape.context_width + pairs * shape.pair_width
@@ -149,8 +156,9 @@ def estimate_pass_bytes(
     elif mode == "checkpoint":
         total = 2 * layer + shape.layers * tokens * shape.hidden * shape.item_size
     else:
-        total = layer + shape.layers * rows * (
-            length * shape.cache_width * shape.item_size + 4 * shape.state_width
+        cached = shared + rows * (length - shared)
+        total = layer + shape.layers * (
+            cached * shape.cache_width * shape.item_size + 4 * rows * shape.state_width
         )
     if mode == "sample":
         total += 2 * _estimate_logit_bytes(shape, rows)
@@ -206,10 +214,15 @@ class MemoryPlan:
     chunk_tokens: int
     packs_weights: bool
 
-    def fits(self, mode: Mode, prompts: int, rows: int, prompt_tokens: int, completion_tokens: int) -> bool:
+    def fits(
+        self, mode: Mode, prompts: int, rows: int, prompt_tokens: int, completion_tokens: int, shared: int = 0
+    ) -> bool:
         """Return whether `estimate_pass_bytes` is within `pass_bytes`, or within `available` for a single row."""
         limit = self.available if rows == 1 else self.pass_bytes
-        return estimate_pass_bytes(self.shape, mode, prompts, rows, prompt_tokens, completion_tokens) <= limit
+        return (
+            estimate_pass_bytes(self.shape, mode, prompts, rows, prompt_tokens, completion_tokens, shared)
+            <= limit
+        )
 
 
 def set_memory_budget(nbytes: int | None) -> None:

@@ -6,6 +6,7 @@ exploration.py       episodes that try unused tools
 grpo.py              the local learner of eq. 7; grpo_loss.py: its mathematics; grpo_settings.py
 policy_gradient.py   the step that learners share; batches.py, shared_prompts.py, adamw.py: its parts
 micro_batches.py     passes that fit the memory budget; token_scores.py: logits in chunks
+token_tree.py        rows with a long common start in one pass; host_reads.py: reads from an accelerator
 rollout_learner.py   a step on rollouts that others sampled; rollouts.py: how those are checked
 rewards.py           rewards and scores of completions; supervised.py: supervised targets
 label_skew.py        logit adjustment of supervised targets; solutions.py: other models' solutions as targets

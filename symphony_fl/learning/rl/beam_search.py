@@ -5,6 +5,7 @@ As in PICARD (Scholak et al., arXiv 2109.05093), only the likeliest tokens are c
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection, Sequence
 from os.path import commonprefix
 from typing import NamedTuple
@@ -16,6 +17,7 @@ from symphony_fl.learning.model.tokenizer import Tokenizer
 from symphony_fl.learning.prompts.markers import decode_texts
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.stop_strings import is_stopped
+from symphony_fl.learning.rl.host_reads import read_tokens
 from symphony_fl.learning.rl.micro_batches import Tokens, split_rows
 from symphony_fl.learning.rl.shared_prompts import read_prompts
 from symphony_fl.learning.skills.text import reopen_thoughts
@@ -122,10 +124,9 @@ def _run_batch(forward: Forward, searches: Sequence[Search], tokens: Tokens) -> 
     logits, cache, seen = read_prompts(forward, tokens.prompt_ids, tokens.prompt_mask)
     for remaining in reversed(range(tokens.widths[1])):
         top = logits[:, -1].log_softmax(dim=1).topk(min(CHECKED_TOKENS, logits.shape[2]))
-        if not top.values[:, 0].isfinite().all():
+        ids, logprobs = read_tokens(top.indices, top.values)
+        if not all(math.isfinite(row[0]) for row in logprobs):
             raise LogitsNotFinite("the model's logits are not finite")
-        ids = top.indices.tolist()
-        logprobs = top.values.tolist()
         first = 0
         for search in searches:
             if count := len(search.live):

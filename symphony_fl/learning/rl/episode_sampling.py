@@ -9,6 +9,7 @@ Shapes: B episodes, S distinct ones, T tokens after the prompt, V vocabulary.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 import torch
@@ -16,6 +17,7 @@ import torch
 from symphony_fl.learning.environments.episode import Episode, answer_calls, end_detours
 from symphony_fl.learning.model.forward import Forward
 from symphony_fl.learning.model.tokenizer import left_padded
+from symphony_fl.learning.rl.host_reads import read_tokens
 from symphony_fl.learning.rl.shared_prompts import read_prompts
 from symphony_fl.learning.skipped import LogitsNotFinite
 
@@ -81,6 +83,7 @@ def play_episodes(
     allows_gaps = getattr(forward, "allows_gaps", False)
     longest = max(len(episode.prompt_ids) for episode in episodes)
     limit = uniforms_BT.shape[1]
+    detour_draws = uniforms_BT[:, -1].tolist()
     unread: dict[int, list[int]] = {}
     while active := {row: episode for row, episode in enumerate(episodes) if not episode.ending}:
         if allows_gaps and unread and reader.width + max(map(len, unread.values())) < longest + limit:
@@ -92,17 +95,18 @@ def play_episodes(
         writing = list(active)
         lengths = {}
         starts = {
-            row: episode.choose_detour(int(uniforms_BT[row, -1]))
+            row: episode.choose_detour(detour_draws[row])
             for row, episode in active.items()
             if episode.scenario.detour
         }
         while writing:
             given = {index: starts[row].pop(0) for index, row in enumerate(writing) if starts.get(row)}
             positions = [len(active[row].ids) + len(written[row][0]) for row in writing]
-            tokens, logprobs = choose(reader.get_logits(writing), uniforms_BT[writing, positions], given)
-            if not logprobs.isfinite().all():
+            chosen = choose(reader.get_logits(writing), uniforms_BT[writing, positions], given)
+            tokens, logprobs = read_tokens(*chosen)
+            if not all(map(math.isfinite, logprobs)):
                 raise LogitsNotFinite("the model's logits are not finite")
-            for row, token, logprob in zip(writing, tokens.tolist(), logprobs.tolist(), strict=True):
+            for row, token, logprob in zip(writing, tokens, logprobs, strict=True):
                 episode = active[row]
                 ids, scores = written[row]
                 ids.append(token)

@@ -5,7 +5,8 @@ Shapes: B rows, D distinct rows, P prompt tokens, T completion tokens.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
+from os.path import commonprefix
 from typing import NamedTuple
 
 import torch
@@ -14,6 +15,10 @@ from torch.utils.checkpoint import checkpoint
 from symphony_fl.learning.model.forward import BudgetedForward, Forward
 from symphony_fl.learning.model.memory_budget import MemoryPlan, Mode, check_fit, plan_memory
 from symphony_fl.learning.model.packed_linear import release_packed_weights
+from symphony_fl.learning.rl.token_tree import TokenTree
+
+LONG_PREFIX = 384  # tokens from which the common start of the prompts decides the cost of a batch
+TREE_TOKENS = 2048  # of a tree besides that start; attention is quadratic in its size
 
 
 class Tokens(NamedTuple):
@@ -28,6 +33,14 @@ class Tokens(NamedTuple):
     def widths(self) -> tuple[int, int]:
         """The padded lengths of the prompts and of the completions, (P, T)."""
         return self.prompt_ids.shape[1], self.completion_ids.shape[1]
+
+    def list_rows(self) -> list[tuple[list[int], list[int]]]:
+        """Return each row's prompt and completion, without padding."""
+        prompt_ids, prompt_mask, ids, mask = (column.cpu() for column in self)
+        return [
+            (prompt_ids[row][prompt_mask[row].bool()].tolist(), ids[row][mask[row].bool()].tolist())
+            for row in range(len(ids))
+        ]
 
     def select(self, rows: torch.Tensor | slice) -> Tokens:
         """Return these rows, without the columns that are padding in all of them."""
@@ -51,6 +64,47 @@ def distinct_rows(*columns: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
         torch.tensor([index for _, index in seen.values()], dtype=torch.int64, device=device),
         torch.tensor(inverse, dtype=torch.int64, device=device),
     )
+
+
+def count_long_prefix(prompts: Sequence[list[int]]) -> int:
+    """Return the length of the common start of several prompts, or 0 if it is below `LONG_PREFIX`."""
+    shared = len(commonprefix(prompts)) if len(prompts) > 1 else 0
+    return shared if shared >= LONG_PREFIX else 0
+
+
+def _measure_prefix(tokens: Tokens) -> int:
+    """Return `count_long_prefix` of a batch."""
+    if tokens.widths[0] < LONG_PREFIX:
+        return 0
+    return count_long_prefix([prompt for prompt, _ in tokens.list_rows()])
+
+
+def prefers_tree(forward: Forward | None, tokens: Tokens) -> bool:
+    """Return whether a batch is scored as a `TokenTree`."""
+    return getattr(forward, "reads_trees", False) and _measure_prefix(tokens) > 0
+
+
+def _fits_tree(plan: MemoryPlan, mode: Mode, tree: TokenTree) -> bool:
+    """Return whether a tree fits the budget; in training, at least with gradient checkpointing."""
+    return plan.fits("checkpoint" if mode == "train" else mode, 1, 1, len(tree), 0)
+
+
+def _split_trees(plan: MemoryPlan, tokens: Tokens, mode: Mode, max_rows: int) -> Iterator[slice]:
+    """Yield consecutive micro-batches, each with as large a tree as the budget and `TREE_TOKENS` allow."""
+    shared = _measure_prefix(tokens)
+    max_nodes = shared + max(shared, TREE_TOKENS)
+    tree = TokenTree()
+    start = 0
+    for row, (prompt, completion) in enumerate(tokens.list_rows()):
+        check_fit(plan.shape, len(prompt) + len(completion), plan.budget)
+        tree.add_row(prompt, completion)
+        is_full = row - start >= max_rows or len(tree) > max_nodes or not _fits_tree(plan, mode, tree)
+        if is_full and row > start:
+            yield slice(start, row)
+            start = row
+            tree = TokenTree()
+            tree.add_row(prompt, completion)
+    yield slice(start, len(tokens.prompt_ids))
 
 
 def prepare_plan(forward: Forward | None, tokens: int) -> MemoryPlan | None:
@@ -79,17 +133,22 @@ def split_rows(
         A single row does not fit.
     """
     count = len(tokens.prompt_ids)
+    shares_rows = shares and mode != "sample"
     plan = prepare_plan(forward, sum(tokens.widths))
     if not count:
+        return
+    if shares_rows and plan is not None and prefers_tree(forward, tokens):
+        yield from _split_trees(plan, tokens, mode, max_rows or count)
         return
     if count <= (max_rows or count) and (plan is None or plan.fits(mode, count, count, *tokens.widths)):
         yield slice(0, count)
         return
-    row_keys = distinct_rows(*tokens)[1].tolist() if shares and mode != "sample" else list(range(count))
+    row_keys = distinct_rows(*tokens)[1].tolist() if shares_rows else list(range(count))
     shares_prompts = shares and getattr(forward, "forks_cache", True)
     prompt_keys = distinct_rows(*tokens[:2])[1].tolist() if shares_prompts else row_keys
     prompt_lengths = tokens.prompt_mask.sum(dim=1).tolist()
     lengths = tokens.completion_mask.sum(dim=1).tolist()
+    shared = _measure_prefix(tokens) if mode == "sample" and getattr(forward, "shares_cache", False) else 0
 
     def find_end(start: int) -> int:
         """Return the exclusive end of the micro-batch at `start`. If memory runs out, prefer a prompt boundary."""
@@ -105,7 +164,7 @@ def split_rows(
             widths = max(widths[0], prompt_lengths[row]), max(widths[1], lengths[row])
             if len(rows) > (max_rows or count):
                 return row
-            if plan is not None and not plan.fits(mode, len(prompts), len(rows), *widths):
+            if plan is not None and not plan.fits(mode, len(prompts), len(rows), *widths, shared):
                 if len(rows) > 1:
                     return boundary or row
                 check_fit(plan.shape, sum(widths), plan.budget)

@@ -25,7 +25,7 @@ from typing import Any
 import torch
 from torch.nn.utils.rnn import pad_sequence
 
-from symphony_fl.learning.environments.episode import Episode, Transcript, start_episodes
+from symphony_fl.learning.environments.episode import ENDINGS, Episode, Transcript, start_episodes
 from symphony_fl.learning.model.forward import (
     BudgetedForward,
     Cache,
@@ -40,7 +40,13 @@ from symphony_fl.learning.report import find_truncated
 from symphony_fl.learning.rl.beam_search import Search, run_searches
 from symphony_fl.learning.rl.episode_sampling import Choose, play_episodes
 from symphony_fl.learning.rl.inverse_cdf import draw_tokens, to_fixed_point
-from symphony_fl.learning.rl.micro_batches import Tokens, distinct_rows, prepare_plan, split_rows
+from symphony_fl.learning.rl.micro_batches import (
+    Tokens,
+    count_long_prefix,
+    distinct_rows,
+    prepare_plan,
+    split_rows,
+)
 from symphony_fl.learning.rl.rewards import score_completions
 from symphony_fl.learning.rl.shared_prompts import read_prompts
 from symphony_fl.learning.skills import Task
@@ -100,9 +106,9 @@ class Rollout:
         return selected
 
     def find_unfinished(self, limit: int, end_ids: Sequence[int]) -> list[bool]:
-        """Return for each row whether `limit` cut it off, or its episode ended without a reply."""
+        """Return for each row whether `limit` cut it off, or its episode reached a limit."""
         if self.episodes:
-            return [episode.ending != "reply" for episode in self.episodes]
+            return [episode.ending in ENDINGS for episode in self.episodes]
         return find_truncated(self.list_completion_ids(), limit, end_ids)
 
     def list_completion_ids(self) -> list[list[int]]:
@@ -361,7 +367,9 @@ def complete_greedily(
     while indices or retried:
         run_step_hook()
         texts = [(prompts[index].text, prompts[index].whole) for index in indices[:batch_size]]
-        widths = accumulate((len(ids) + max_new_tokens for ids in prompt_tokens(tokenizer, texts)), max)
+        encoded = prompt_tokens(tokenizer, texts)
+        shared = count_long_prefix(encoded)
+        widths = accumulate((len(ids) - shared + max_new_tokens for ids in encoded), max)
         size = max(1, sum(rows * width <= TOKENS_PER_BATCH for rows, width in enumerate(widths, 1)))
         batch, indices = (retried.pop(), indices) if retried else (indices[:size], indices[size:])
         try:

@@ -6,7 +6,8 @@ cache is repeated for the rows of the group, and only the completions are read p
 group are one row: U P + D (T - 1) tokens for D distinct rows. The gradient flows back through the repeated
 cache, so it is that of the plain computation.
 
-Models whose cache cannot be copied, and rows that need gradient checkpointing, are read whole.
+Models whose cache cannot be copied, and rows that need gradient checkpointing, are read whole. Rows with a long
+common start are read as a tree (`token_tree.py`).
 
 Shapes: B rows, D distinct rows, U distinct prompts, P prompt tokens, T completion tokens, V vocabulary.
 """
@@ -26,8 +27,10 @@ from symphony_fl.learning.rl.micro_batches import (
     distinct_rows,
     map_micro_batches,
     needs_checkpointing,
+    prefers_tree,
 )
 from symphony_fl.learning.rl.token_scores import Score, gather_logprobs, score_logits, score_states
+from symphony_fl.learning.rl.token_tree import TokenTree
 
 MIN_SHARED_PREFIX = 24  # tokens; a shorter prefix does not pay for a forward pass of its own
 
@@ -104,19 +107,25 @@ def score_tokens(forward: Forward, tokens: Tokens, score: Score) -> torch.Tensor
     rows_D, inverse_B = distinct_rows(*tokens)
     width = tokens.widths[1]
     indices_DT = rows_D.unsqueeze(1) * width + torch.arange(width, device=rows_D.device)
+    distinct = Tokens(*(column[rows_D] for column in tokens))
+    is_tree = prefers_tree(forward, distinct)
 
     def compute(part: Tokens, rows: slice) -> torch.Tensor:
         """Score one micro-batch, the slice `rows` of the distinct rows, in chunks if its logits do not fit at once."""
         indices = indices_DT[rows, : part.widths[1]]
         if isinstance(forward, BudgetedForward):
             chunk = plan_memory(forward.shape, sum(tokens.widths)).chunk_tokens
+            if is_tree:
+                return score_states(
+                    forward, _read_tree(forward, part), indices, part.completion_mask, score, chunk
+                )
             if indices.numel() > chunk or _reads_whole_rows(forward, part):
                 return score_states(
                     forward, _read_states(forward, part), indices, part.completion_mask, score, chunk
                 )
         return score_logits(_read_shared(forward, part, as_states=False), indices, score)
 
-    return map_micro_batches(forward, Tokens(*(column[rows_D] for column in tokens)), compute)[inverse_B]
+    return map_micro_batches(forward, distinct, compute)[inverse_B]
 
 
 def capture_logits(forward: Forward, tokens: Tokens) -> Callable[[torch.Tensor], torch.Tensor]:
@@ -172,6 +181,15 @@ def _read_states(forward: BudgetedForward, tokens: Tokens) -> torch.Tensor:
     if _reads_whole_rows(forward, tokens):
         return read_whole_rows(forward, tokens)[:, :-1]
     return _read_shared(forward, tokens, as_states=True)
+
+
+def _read_tree(forward: BudgetedForward, tokens: Tokens) -> torch.Tensor:
+    """Return the states [D, T, hidden] from one pass over the distinct prefixes of the rows."""
+    tree = TokenTree()
+    for prompt, completion in tokens.list_rows():
+        tree.add_row(prompt, completion)
+    fits = plan_memory(forward.shape, sum(tokens.widths)).fits("train", 1, 1, len(tree), 0)
+    return tree.read_states(forward, checkpointed=torch.is_grad_enabled() and not fits)
 
 
 def _read_shared(forward: Forward, tokens: Tokens, *, as_states: bool) -> torch.Tensor:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import inspect
+import math
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -16,9 +18,9 @@ from transformers import DynamicCache, DynamicLayer, GradientCheckpointingLayer,
 from symphony_fl.learning.model.core_adapter import CoredB
 from symphony_fl.learning.model.forward import BudgetedForward, Cache, Forward, LlamaForward
 from symphony_fl.learning.model.heap import checkpoint_layer, trim_heap
-from symphony_fl.learning.model.llama_forward import Factors, Llama
+from symphony_fl.learning.model.llama_forward import Factors, Llama, Multipliers
 from symphony_fl.learning.model.llama_weights import LlamaWeights
-from symphony_fl.learning.model.memory_budget import MemoryBudgetError, ModelShape
+from symphony_fl.learning.model.memory_budget import MemoryBudgetError, ModelShape, has_only_attention
 from symphony_fl.learning.model.model_metadata import read_context_length
 from symphony_fl.learning.model.modules.caches import OpaqueCache, can_fork_cache, create_cache
 from symphony_fl.learning.model.packed_linear import apply_linear, use_packed_weights
@@ -47,6 +49,7 @@ class ModuleForward(BudgetedForward):
         self.context = context_of(model)
         self.forks_cache = can_fork_cache(_unwrap_peft(model))
         self.allows_gaps = self.forks_cache and _allows_gaps(model)
+        self.reads_trees = self.allows_gaps and _takes_pair_mask(model)
         self.trains_head = any(parameter.requires_grad for parameter in self._head.parameters())
 
     def compute_shape(self) -> ModelShape:
@@ -208,6 +211,14 @@ def _allows_gaps(model: Any) -> bool:
     )
 
 
+def _takes_pair_mask(model: Any) -> bool:
+    """Return whether attention goes through Transformers' common interface, which accepts a prepared mask."""
+    inner = _unwrap_peft(model)
+    is_text_only = inner.config.get_text_config() is inner.config
+    is_sdpa = inner.config._attn_implementation == "sdpa"  # noqa: SLF001
+    return bool(is_text_only and is_sdpa and inner.is_backend_compatible())
+
+
 def context_of(model: Any) -> int | None:
     """Return a model's context length, or None if its positions are unbounded (Bloom)."""
     return read_context_length(model.config)
@@ -221,7 +232,7 @@ def forward_of_modules(model: torch.nn.Module) -> Forward:
 def reason_for_modules(model: torch.nn.Module) -> str | None:
     """Return the reason why the plain forward pass cannot replace a model's modules, or None if it can."""
     inner = _unwrap_peft(model)
-    if type(inner) is not LlamaForCausalLM:
+    if type(inner) is not LlamaForCausalLM and not _is_dense_granite(inner):
         return f"{type(inner).__name__} is not LlamaForCausalLM"
     config = inner.config
     rope = inner.model.rotary_emb.rope_type
@@ -242,6 +253,15 @@ def reason_for_modules(model: torch.nn.Module) -> str | None:
         if module._forward_hooks or module._forward_pre_hooks or "forward" in vars(module):  # noqa: SLF001
             return f"{name or 'the model'} has hooks"
     return _find_unsupported_layer(inner)
+
+
+def _is_dense_granite(model: Any) -> bool:
+    """Return whether a model is a Granite 4 whose layers are a Llama's: rotary attention, and no experts."""
+    if type(model).__name__ != "GraniteMoeHybridForCausalLM":
+        return False
+    config = model.config
+    is_rotary = config.position_embedding_type == "rope"
+    return is_rotary and has_only_attention(config.layer_types) and not config.num_local_experts
 
 
 def _find_unsupported_layer(model: LlamaForCausalLM) -> str | None:
@@ -282,9 +302,9 @@ def _list_linear_layers(model: LlamaForCausalLM) -> Sequence[Any]:
     return [
         layer
         for block in model.model.layers
-        for part in (block.self_attn, block.mlp)
+        for part in block.children()
         for name, layer in part.named_children()
-        if name.endswith("_proj")
+        if name.endswith(("_proj", "_linear"))
     ]
 
 
@@ -322,6 +342,17 @@ def llama_of(model: torch.nn.Module) -> Llama:
         head_size=inner.model.layers[0].self_attn.head_dim,
         context=context_of(inner),
     )
+    if _is_dense_granite(inner):
+        # The rotary factor applies to queries and keys alike, and so replaces the usual scale of their product.
+        rotary_factor = math.sqrt(config.attention_multiplier * math.sqrt(weights.head_size))
+        weights = replace(
+            weights,
+            attention_scaling=weights.attention_scaling * rotary_factor,
+            multipliers=Multipliers(
+                config.embedding_multiplier, config.residual_multiplier, 1 / config.logits_scaling
+            ),
+            mlp=("shared_mlp.input_linear", "shared_mlp.output_linear"),
+        )
     return weights.with_adapters(adapters)
 
 
