@@ -8,7 +8,7 @@ from logging import INFO, WARNING
 from flwr.common import log
 
 from symphony_fl.errors import printable
-from symphony_fl.learning.environments.episode import ENDINGS
+from symphony_fl.learning.environments.episode import ENDINGS, FAILURES
 from symphony_fl.metrics.history import History
 from symphony_fl.metrics.validation import PREFIX, read_validation
 from symphony_fl.storage.completions import Completion, read_completions
@@ -161,7 +161,8 @@ class LearningMonitor:
         )
         findings["cut_results"] = f"tool results in round {round} were cut (tasks.rows.observation_tokens)"
         for name, finding in findings.items():
-            if (share := metrics.get(f"sampled/{name}", 0.0)) > MAX_TRUNCATED * (name != "ended_timeout"):
+            tolerated = 0 if name.removeprefix("ended_") in FAILURES.values() else MAX_TRUNCATED
+            if (share := metrics.get(f"sampled/{name}", 0.0)) > tolerated:
                 self.warn_once(name, f"warning: {share:.0%} of the {finding}")
 
     def _check_accuracy(self, round: int, metrics: Mapping[str, float]) -> None:

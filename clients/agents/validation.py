@@ -41,7 +41,7 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
         return {}
     start = time.perf_counter()
     is_supervised = bool(getattr(recipe.learner, "supervised", 0)) and not any(
-        get_source(rows).is_generated for rows in recipe.tasks.rows
+        get_source(rows).is_generated or rows.has_tools for rows in recipe.tasks.rows
     )
     shared = open_shared_folder(folder, round, drop_earlier=not recipe.asynchronous)
     answers = answer_tasks(

@@ -312,7 +312,13 @@ def task_form(recipe: Recipe) -> TaskForm:
     from symphony_fl.learning.prompts.task_form import TaskForm
 
     tasks = recipe.tasks
-    return TaskForm(tasks.prompt == "chat", tasks.system, tasks.thinking, tasks.tool_format == "native")
+    return TaskForm(
+        tasks.prompt == "chat",
+        tasks.system,
+        tasks.thinking,
+        tasks.tool_format == "native",
+        tasks.tool_format == "short",
+    )
 
 
 def grpo_settings(recipe: Recipe) -> GRPOSettings:

@@ -134,7 +134,9 @@ def _check_supervision(recipe: Recipe) -> None:
         return
     if recipe.strategy.name == "centralized" and (options.supervised or options.schedule != "constant"):
         raise RecipeError("strategy 'centralized' needs learner.supervised=0 and learner.schedule=constant")
-    if options.supervised and (not metrics or metrics & {"python", "reward"} or recipe.tasks.turns):
+    has_tools = any(rows.has_tools for rows in recipe.tasks.rows)  # their source checks for demonstrations
+    lacks_targets = not metrics or (metrics & {"python", "reward"} and not has_tools)
+    if options.supervised and (lacks_targets or recipe.tasks.turns):
         raise RecipeError(
             f"learner.supervised = {options.supervised}: needs tasks.rows whose answers are completions (any metric "
             "but python and reward), and tasks.turns=0"

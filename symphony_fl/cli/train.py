@@ -143,7 +143,7 @@ def train(
     ] = "",
     tools: Annotated[
         list[str] | None,
-        typer.Option(metavar="FILE", help="Python file whose functions are tools. Repeatable."),
+        typer.Option(metavar="FILE", help="Python file of tools, or a JSON file of MCP servers. Repeatable."),
     ] = None,
     epsilon: Annotated[
         float | None,

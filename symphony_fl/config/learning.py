@@ -167,10 +167,10 @@ class TaskOptions(Options):
         "enable the model's thinking mode (prompt=chat); thinking tokens count towards "
         "learner.max_new_tokens",
     )
-    tool_format: Literal["text", "native"] = option(
+    tool_format: Literal["text", "native", "short"] = option(
         "text",
-        "form of the tools and calls in rows (prompt=chat); native, which `symphony train` sets if the chat "
-        "template has a form, uses that; text is Hermes's JSON",
+        "form of the tools and calls in rows (prompt=chat); `symphony train` sets that of episodes: native if the "
+        "chat template has a form, or else short, as name(key=value); text is Hermes's JSON",
     )
     split: Literal["disjoint", "all"] = option(
         "disjoint",

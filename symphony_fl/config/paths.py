@@ -107,8 +107,15 @@ def resolve_reward_path(entry: str, folder: Path) -> str:
     return f"{os.path.abspath(folder / source)}:{name}"
 
 
+def is_json_file(entry: str) -> bool:
+    """Return whether an entry of `tasks.rows.tools` is a JSON file instead of Python code."""
+    return entry.lower().endswith((".json", ".jsonc"))
+
+
 def resolve_tools_path(entry: str, folder: Path) -> str:
-    """Resolve the path in `file.py`, `module`, or either with `:NAME`, against `folder`."""
+    """Resolve the path in `file.json`, `file.py`, `module`, or the last two with `:NAME`, against `folder`."""
+    if is_json_file(entry):
+        return entry if entry.startswith("~") else os.path.abspath(folder / entry)
     return (
         resolve_reward_path(entry, folder) if ":" in entry else resolve_reward_path(f"{entry}:_", folder)[:-2]
     )

@@ -150,7 +150,13 @@ class RowsOptions(Options):
         "environment as file.py:NAME or module:NAME: a class by TRL's contract, a factory, or a dict of them",
     )
     tools: list[str] = option(
-        [], "files or modules whose public functions are tools, or file.py:NAME for some"
+        [],
+        "files or modules whose public functions are tools, file.py:NAME for some, or JSON files of MCP servers",
+    )
+    episodes: Literal["plain", "auto"] = option(
+        "auto",
+        "auto uses an environment's `done` and `close`, a file's framework tools, logs, `follow_ups`, and rows that "
+        "share a prompt; plain does not, as in 0.4",
     )
     kinds: list[str] = option(
         [],

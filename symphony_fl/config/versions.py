@@ -144,6 +144,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "cells": "real",
         "env": "",
         "tools": [],
+        "episodes": "plain",
         "kinds": [],
         "generated_tasks": 0,
         "max_turns": 6,

@@ -17,7 +17,7 @@ from symphony_fl.data.names import (
     select_names,
 )
 from symphony_fl.data.templates import Template, parse_template
-from symphony_fl.data.turns import flatten_messages, unpack_conversation
+from symphony_fl.data.turns import flatten_messages, list_replies, unpack_conversation
 from symphony_fl.data.values import get_cell, is_conversation, to_answers
 
 _CHAT_NAMES = ("messages", "conversations", "conversation")
@@ -140,6 +140,10 @@ def choose_columns(
             candidates = _list_answer_candidates(others)
             if use_layout:
                 candidates = _refine_candidates(candidates, others, all_names, sample)
+            if use_layout and require_answer and not candidates and not may_prefill:
+                conversations = (unpack(get_cell(row, prompt)) for row in sample)
+                if any(map(list_replies, conversations)):  # a user speaks last
+                    candidates = [prompt]
             answer = _require_one(candidates, "answer", names) if candidates or require_answer else ""
     columns = Columns(prompt, answer, template, parsed, prompt in chats)
     if not use_layout:

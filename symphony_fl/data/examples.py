@@ -176,9 +176,10 @@ class Examples(Sequence[Example]):
         )
         return [printable(line) for line in lines]
 
-    def drop_duplicates(self) -> None:
-        """Remove all but the first example with each prompt, in place, and record the others in `skipped`."""
-        _, first, inverse = np.unique(self.hashes, return_index=True, return_inverse=True)
+    def drop_duplicates(self, keys: Sequence[str] | None = None) -> None:
+        """Remove all but the first example with each prompt or key, in place, and record the others in `skipped`."""
+        compared = self.hashes if keys is None else np.array(keys)
+        _, first, inverse = np.unique(compared, return_index=True, return_inverse=True)
         originals = first[inverse]
         keep = originals == np.arange(len(self))
         for index in map(int, np.flatnonzero(~keep)):

@@ -33,8 +33,27 @@ def flatten_messages(value: Any) -> Any:
         return value
     return [
         _flatten(message, is_last=index == len(value)) if isinstance(message, dict) else message
-        for index, message in enumerate(value, start=1)
+        for index, message in enumerate(_order_results(value), start=1)
     ]
+
+
+def _order_results(messages: list[Any]) -> list[Any]:
+    """Return the messages with each turn's results in the order of its calls, if they name them by id."""
+    ordered = list(messages)
+    for start, message in enumerate(messages, start=1):
+        calls = message.get("tool_calls") if isinstance(message, dict) else None
+        if not isinstance(calls, list):
+            continue
+        ids = [call["id"] for call in calls if isinstance(call, dict) and call.get("id") is not None]
+        results = []
+        for result in messages[start : start + len(ids)]:
+            if not isinstance(result, dict) or result.get("tool_call_id") not in ids:
+                break
+            results.append(result)
+        ordered[start : start + len(results)] = sorted(
+            results, key=lambda one: ids.index(one["tool_call_id"])
+        )
+    return ordered
 
 
 def list_replies(value: Any) -> list[int]:

@@ -14,6 +14,7 @@ from pydantic import TypeAdapter
 from symphony_fl.config.bindings import Bindings
 from symphony_fl.config.paths import (
     find_module_file,
+    is_json_file,
     is_postgres_url,
     parse_reward_code,
     parse_reward_model,
@@ -120,7 +121,10 @@ def _parse_code(option: str, entries: Sequence[str], form: str) -> dict[str, lis
     for name, entry in _split_entries(option, entries, form):
         resolved = resolve_tools_path(entry, Path.cwd())
         parsed = parse_reward_code(resolved if ":" in resolved or ":" in form else f"{resolved}:_")
-        if parsed is None or not _has_code(parsed[0]):
+        if option == "--tools" and is_json_file(resolved):
+            if not os.path.isfile(resolved):
+                raise EdgeError(f"{option} {name}={entry}: no such file")
+        elif parsed is None or not _has_code(parsed[0]):
             raise EdgeError(f"{option} {name}={entry}: must be {form}, with a file or module that exists")
         code.setdefault(name, []).append(resolved)
     return code

@@ -170,7 +170,7 @@ def test_a_scripts_class_and_functions_reach_other_processes(tmp_path):
 @pytest.mark.parametrize(
     ("change", "message"),
     [
-        (('"""Look.', '"""Look."""\n        """'), "tool 'look': .*Args"),
+        (('"""Look.', 'pass\n        """'), "tool 'look': it has no docstring"),
         (("def reset(self, code,", "def reset(self, pin,"), "reset needs the column 'pin'"),
         (('return " Go."', "return 1 / 0"), r"reset failed: ZeroDivisionError.*line \d+"),
         (("def reset(", "def _reset("), "needs a method reset"),
@@ -190,7 +190,7 @@ def test_a_faulty_environment_fails_before_the_run(model, tmp_path, change, mess
 def test_settings_that_cannot_apply_are_rejected(model, tmp_path, override):
     data, env = write_vault(tmp_path)
     with pytest.raises(sf.RecipeError, match=override.partition("=")[0]):
-        plan_episodes(model, [data], override, env=env)
+        preflight(plan_episodes(model, [data], override, env=env), print, local=True)
 
 
 def test_an_unsolved_kind_and_a_time_out_are_reported(tmp_path, caplog):

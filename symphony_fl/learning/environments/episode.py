@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import nullcontext
+from copy import deepcopy
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from symphony_fl.learning.environments.seeding import call_seeded, restore_generators
 from symphony_fl.learning.environments.toolkit import Toolkit
+from symphony_fl.learning.environments.tools import ServerError, ToolkitError
 from symphony_fl.learning.environments.worker import TimeLimitError, run_calls
 from symphony_fl.storage.transcripts import Step, format_transcript
 
@@ -22,8 +26,11 @@ ENDINGS = {
     "turn_tokens": "reached the token limit of a turn (tasks.rows.turn_tokens)",
     "tokens": "reached the token limit of an episode (learner.max_new_tokens)",
     "timeout": "had a tool that timed out (tasks.rows.tool_seconds)",
+    "server": "had an MCP server that stopped or did not answer",
 }
-"""The ways to end without a reply."""
+"""The ways to end unfinished."""
+FAILURES = {TimeLimitError: "timeout", ServerError: "server"}
+"""The errors after which an episode cannot be judged, with their endings."""
 
 
 @dataclass(frozen=True)
@@ -47,6 +54,9 @@ class Scenario:
     render : returns the prompt's text, given the text from `reset`.
     is_request : the task is a user's input, which may lack columns.
     detour : the turn, from 1, that starts with a call of an unused tool (`rl/exploration.py`); 0 for none.
+    follow_ups : the user's further messages, each of which follows a reply.
+    demonstration : the messages after the prompt in a right episode, if one is known.
+    needs_reply : the reply may be judged, so the model may write it after the environment is done.
     """
 
     load: Callable[[], Toolkit]
@@ -57,6 +67,9 @@ class Scenario:
     limits: Limits
     is_request: bool = False
     detour: int = 0
+    follow_ups: Sequence[str] = ()
+    demonstration: Sequence[Mapping[str, Any]] = ()
+    needs_reply: bool = True
 
 
 class Episode:
@@ -68,7 +81,8 @@ class Episode:
     ids, sampled, logprobs : for each token after the prompt: its id, whether the model wrote it, and its
         log-probability (0 if not).
     messages : the turns and results, as TRL's reward functions receive them.
-    ending : "reply", one of `ENDINGS`, or empty while the episode lasts.
+    servers : the MCP servers in this episode's state, by name.
+    ending : "reply", "done", one of `ENDINGS`, or empty while the episode lasts.
     calls, failures, cuts : the numbers of calls, of those that failed, and of results that were cut.
     """
 
@@ -82,6 +96,15 @@ class Episode:
         self.opening = toolkit.reset(
             self.instance, scenario.row, scenario.seed, self.limits.tool_seconds, pads=scenario.is_request
         )
+        self.servers = {
+            server.name: server.open_session(
+                scenario.row, self.limits.tool_seconds, is_request=scenario.is_request
+            )
+            for server in toolkit.servers
+        }
+        self.tools = toolkit.bind_tools(self.instance, self.servers.values())
+        self._can_finish = not toolkit.is_done(self.instance)  # or else the attribute means something else
+        self._follow_ups = list(scenario.follow_ups)
         self.prompt = scenario.render(self.opening)
         self.prompt_ids: list[int] = []
         self.ids: list[int] = []
@@ -117,43 +140,68 @@ class Episode:
         self.steps.append(
             ("call" if is_call else "reply", "\n".join(map(format_call, turn.calls)) or turn.text)
         )
-        if ending or (is_call and self.turns >= self.limits.max_turns):
-            self.end(ending or "turns")
-        elif not is_call:
+        continues = is_call or bool(self._follow_ups)
+        if ending:
+            self.end(ending)
+        elif is_call and self.is_done():
+            self.ending = "done"
+        elif continues and self.turns >= self.limits.max_turns:
+            self.end("turns")
+        elif not continues:
             self.ending = "reply"
             self.reply = turn.text
         return turn
 
-    def bind_call(self, call: Call) -> Callable[[], Any]:
-        """Return a function that makes the call, or raises an error that tells the model its mistake."""
-        tools = self.toolkit.list_tools(self.instance)
+    def is_done(self) -> bool:
+        """Return whether the environment has ended the episode. No tool runs after that."""
+        return self._can_finish and self.toolkit.is_done(self.instance)
+
+    def bind_call(self, call: Call, position: int = 0) -> Callable[[], Any]:
+        """Return a function that makes a turn's call, or raises an error that tells the model its mistake."""
 
         def run() -> Any:
-            if call["name"] not in tools:
+            if call["name"] not in self.tools:
                 raise ValueError(f"Tool {call['name']} not found.")
-            inspect.signature(tools[call["name"]]).bind(**call["arguments"])
-            return tools[call["name"]](**call["arguments"])
+            return self.tools[call["name"]].call(deepcopy(call["arguments"]))
 
-        return run
+        if self.scenario.is_request:
+            return run
+        return partial(call_seeded, run, self.scenario.seed + 1 + self.calls + position)
+
+    def add_follow_up(self, limit: int) -> None:
+        """Show the model the user's next message, unless the episode would reach `limit` tokens."""
+        text = self._follow_ups.pop(0)
+        self.steps.append(("user", text))
+        self._show(self.scenario.format.encode_follow_up(text), [{"role": "user", "content": text}], limit)
 
     def add_results(self, results: Sequence[tuple[str, Any]], limit: int) -> None:
         """Show the model each (tool, result or exception), unless the episode would reach `limit` tokens."""
         self.calls += len(results)
         self.failures += sum(isinstance(result, Exception) for _, result in results)
-        if any(isinstance(result, TimeLimitError) for _, result in results):
-            self.toolkit.discard_instance(self.instance)
-            self.end("timeout")
+        if failure := FAILURES.get(type(results[-1][1])):
+            if failure == "timeout":
+                self.toolkit.discard_instance(self.instance)
+            self.end(failure)
             return
         texts = [(name, self._describe_result(result)) for name, result in results]
         self.steps += [("result", text) for _, text in texts]
-        ids = self.scenario.format.encode_results(texts)
-        ids = (
-            ids[1:] if ids[:1] == self.ids[-1:] else ids
-        )  # some models stop at the token that opens a result
+        messages = [{"role": "tool", "name": name, "content": text} for name, text in texts]
+        if self.is_done():
+            self._follow_ups.clear()
+            if not self.scenario.needs_reply:
+                self.messages += messages
+                self.ending = "done"
+                return
+        self._show(self.scenario.format.encode_results(texts), messages, limit)
+
+    def _show(self, ids: list[int], messages: list[dict[str, Any]], limit: int) -> None:
+        """Append messages that the model has not written."""
+        if ids[:1] == self.ids[-1:]:  # some models stop at the token that opens a result
+            ids = ids[1:]
         if len(self.ids) + len(ids) >= limit:
             self.end("tokens")
             return
-        self.messages += [{"role": "tool", "name": name, "content": text} for name, text in texts]
+        self.messages += messages
         self._extend(ids, None)
 
     def end(self, ending: str) -> None:
@@ -222,7 +270,7 @@ def end_detours(episodes: Sequence[Episode]) -> None:
 
 def measure_episodes(episodes: Sequence[Episode]) -> Iterator[tuple[str, float, int]]:
     """Yield the name, total and count of each metric of finished episodes. Exploring ones count only if they hang."""
-    episodes = [one for one in episodes if not one.scenario.detour or one.ending == "timeout"]
+    episodes = [one for one in episodes if not one.scenario.detour or one.ending in FAILURES.values()]
     calls = sum(episode.calls for episode in episodes)
     yield "sampled/turns", sum(episode.turns for episode in episodes), len(episodes)
     yield "sampled/calls", calls, len(episodes)
@@ -233,7 +281,7 @@ def measure_episodes(episodes: Sequence[Episode]) -> Iterator[tuple[str, float, 
 
 
 def answer_calls(turns: Mapping[Episode, Turn], limit: int) -> None:
-    """Run the calls of each episode's last turn in order, and show it the results. Episodes advance together."""
+    """Answer each episode's last turn: its calls in order, or a reply by the next message. They advance together."""
     results: dict[Episode, list[tuple[str, Any]]] = {
         episode: [("unknown", ValueError(turn.problem))] if turn.problem else []
         for episode, turn in turns.items()
@@ -243,11 +291,37 @@ def answer_calls(turns: Mapping[Episode, Turn], limit: int) -> None:
             episode: turn.calls[position]
             for episode, turn in turns.items()
             if position < len(turn.calls)
-            and not any(isinstance(one, TimeLimitError) for _, one in results[episode])
+            and not any(type(one) in FAILURES for _, one in results[episode])
+            and not episode.is_done()
         }
-        seconds = next(iter(turns)).limits.tool_seconds
-        outcomes = run_calls([episode.bind_call(call) for episode, call in due.items()], seconds)
-        for (episode, call), outcome in zip(due.items(), outcomes, strict=True):
-            results[episode].append((call["name"], outcome))
+        for episode, outcome in _make_calls(due, position).items():
+            results[episode].append((due[episode]["name"], outcome))
     for episode, pairs in results.items():
-        episode.add_results(pairs, limit)
+        if pairs:
+            episode.add_results(pairs, limit)
+        elif turns[episode].calls:  # its environment finished by itself
+            episode.ending = "done"
+        else:
+            episode.add_follow_up(limit)
+
+
+def _make_calls(due: Mapping[Episode, Call], position: int) -> dict[Episode, Any]:
+    """Return the result or the exception of one call per episode. Raises ToolkitError."""
+    outcomes: dict[Episode, Any] = {}
+    local = {}
+    for episode, call in due.items():
+        tool = episode.tools.get(call["name"])
+        if tool is None or not tool.is_remote:
+            local[episode] = episode.bind_call(call, position)
+            continue
+        try:
+            outcomes[episode] = tool.call(call["arguments"])
+        except ToolkitError:
+            raise
+        except (ValueError, ServerError) as error:
+            outcomes[episode] = error
+    if local:
+        scenario = next(iter(local)).scenario
+        with nullcontext() if scenario.is_request else restore_generators():
+            outcomes |= zip(local, run_calls(list(local.values()), scenario.limits.tool_seconds), strict=True)
+    return outcomes

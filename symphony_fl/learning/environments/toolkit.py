@@ -2,49 +2,53 @@
 
     class Shop:
         def reset(self, **row): ...   # may return text, which is appended to the prompt
-        def find_order(self, email: str) -> str: ...   # every public method is a tool, with a Google docstring
+        def find_order(self, email: str) -> str: ...   # every public method is a tool, with a docstring
         def get_reward(self) -> float: ...   # optional
 
 Departures: `reset` receives only the columns that it names, and the global random generators are seeded by the row
-first, so that the episodes of a group face the same task.
+first, so that the episodes of a group face the same task. `done` ends an episode, and `close` cleans up.
 """
 
 from __future__ import annotations
 
+import atexit
 import inspect
-import random
-import sys
+import logging
+import os
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import deepcopy
 from functools import lru_cache, partial
 from pathlib import Path
 from statistics import mode
-from types import ModuleType
 from typing import Any
 
 import numpy as np
 
+from symphony_fl.config.paths import is_json_file
 from symphony_fl.data.errors import RowError
-from symphony_fl.errors import LocalError
 from symphony_fl.learning.environments.arguments import ResetArguments, get_cell, match_name
+from symphony_fl.learning.environments.frameworks import convert_tool_object, is_tool_object
+from symphony_fl.learning.environments.functions import FunctionSchema
+from symphony_fl.learning.environments.loading import (
+    has_cleanup,
+    import_code,
+    list_methods,
+    load_factories,
+    load_tools,
+)
+from symphony_fl.learning.environments.seeding import call_seeded, restore_generators
+from symphony_fl.learning.environments.servers.server import Session, load_servers
+from symphony_fl.learning.environments.tools import Signature, Tool
+from symphony_fl.learning.environments.tools import ToolkitError as ToolkitError
 from symphony_fl.learning.environments.worker import TimeLimitError, Worker, get_worker, run_calls
-from symphony_fl.learning.skills.base import SkillError
 from symphony_fl.learning.skills.reward_functions import describe_error
-from symphony_fl.learning.skills.reward_imports import import_source
 
-Signature = dict[str, Any]
-"""A tool's JSON schema, with `name`, `description` and `parameters`."""
+logger = logging.getLogger(__name__)
 
 ROUTE = "environment"  # the column that selects among several environments
 MAX_TOOLS = 64
 SETUP_SECONDS = 120.0  # at least, for a constructor, `reset` and `get_reward`
-_importers: dict[str, Worker] = {}  # by module name
-
-
-class ToolkitError(LocalError, SkillError):
-    """An environment or a tool cannot be loaded or set up. The message may quote private rows."""
 
 
 class RouteError(ToolkitError, RowError):
@@ -58,14 +62,23 @@ class Toolkit:
     ----------
     signatures : the tools of each environment, by its name. A single environment, or none, has the name "".
     has_reward : whether an environment defines `get_reward`.
+    is_plain : whether the rules are those of `tasks.rows.episodes=plain`.
     """
 
-    def __init__(self, env: str, tools: Sequence[str]) -> None:
+    def __init__(self, env: str, tools: Sequence[str], is_plain: bool = False) -> None:
         self.env = env
-        self._functions = [pair for entry in tools for pair in _load_tools(entry)]
-        self._factories = _load_factories(env) if env else {"": object}
+        self.is_plain = is_plain
+        self._label = f"--env {env}" if env else "--tools"
+        files = [entry for entry in tools if not is_json_file(entry)]
+        self._members = [one for entry in files for one in load_tools(entry, finds_objects=not is_plain)]
+        self.servers = [one for entry in tools if is_json_file(entry) for one in load_servers(entry)]
+        self._factories = load_factories(env) if env else {"": object}
         self._idle: dict[str, list[Any]] = defaultdict(list)
         self._busy: list[tuple[str, Any]] = []
+        self._holders: list[Any] = []  # the batch's instances of the classes in `tools`
+        self._schemas: dict[type, dict[str, FunctionSchema]] = {}
+        self._process = os.getpid()
+        atexit.register(self.close)
         self.samples = {name: self.take_instance(name) for name in self._factories}
         self.signatures = {name: self._describe_tools(one) for name, one in self.samples.items()}
         self.has_reward = any(hasattr(one, "get_reward") for one in self.samples.values())
@@ -106,10 +119,39 @@ class Toolkit:
         return instance
 
     def release_instances(self) -> None:
-        """Make all instances available again."""
+        """End the last batch. An instance that can be closed is closed, and any other is reused."""
+        for server in self.servers:
+            server.release_sessions()
+        closing = list(filter(self.can_close, self._holders))
+        self._holders = []
         while self._busy:
             name, instance = self._busy.pop()
-            self._idle[name].append(instance)
+            if self.can_close(instance):
+                closing.append(instance)
+            else:
+                self._idle[name].append(instance)
+        for result in run_calls([one.close for one in closing], SETUP_SECONDS):
+            if isinstance(result, Exception):
+                logger.warning("%s: close failed: %s", self._label, describe_error(result, self.env))
+
+    def close(self) -> None:
+        """Release all resources. Later episodes acquire them again."""
+        if os.getpid() != self._process:  # a forked child owns none of them
+            return
+        self.release_instances()
+        for server in self.servers:
+            server.close()
+
+    def can_close(self, instance: Any) -> bool:
+        """Return whether an instance's `close` cleans up, instead of being a tool."""
+        return not self.is_plain and has_cleanup(type(instance))
+
+    def is_done(self, instance: Any) -> bool:
+        """Return whether an environment's attribute `done` is true."""
+        if self.is_plain or inspect.getattr_static(instance, "done", None) is None:
+            return False
+        done = self._set_up("done", lambda: instance.done, SETUP_SECONDS)
+        return isinstance(done, bool | np.bool_) and bool(done)
 
     def discard_instance(self, instance: Any) -> None:
         """Never reuse an instance, whose call may still be running."""
@@ -120,20 +162,43 @@ class Toolkit:
         if not self.env:
             return ""
         values = deepcopy(self.bind(row, pads=pads))  # the episodes of a group have the same row
-        with _seed_globals(seed):
-            text = self._set_up("reset", partial(instance.reset, **values), seconds)
+        reset = partial(instance.reset, **values)
+        with restore_generators():
+            text = self._set_up("reset", partial(call_seeded, reset, seed), seconds)
         if not isinstance(text, str | None):
             raise ToolkitError(f"--env {self.env}: reset returned {text!r:.80}; it must return text or None")
         return text or ""
 
-    def list_tools(self, instance: Any) -> dict[str, Callable[..., Any]]:
-        """Return the functions and an instance's public methods, by name."""
-        names = [name for name, _ in inspect.getmembers(type(instance), inspect.isfunction)]
-        public = [name for name in names if not name.startswith("_") and name not in ("reset", "get_reward")]
-        pairs = [*self._functions, *((name, getattr(instance, name)) for name in public)]
-        if len(tools := dict(pairs)) < len(pairs):
-            raise ToolkitError(f"two tools are named {mode(name for name, _ in pairs)!r}; rename one")
-        return tools
+    def bind_tools(self, instance: Any, sessions: Iterable[Session]) -> dict[str, Tool]:
+        """Return an episode's tools by name. Each class in `tools` gets a new instance. Raises ToolkitError."""
+        tools = []
+        for member in self._members:
+            if isinstance(member, Tool):
+                tools.append(member)
+                continue
+            holder = self._set_up(f"{member.__name__}()", member, SETUP_SECONDS)
+            self._holders.append(holder)
+            tools += [convert_tool_object(holder)] if is_tool_object(holder) else self._bind_methods(holder)
+        tools += [tool for session in sessions for tool in session.list_tools()]
+        tools += self._bind_methods(instance)
+        named = {tool.name: tool for tool in tools}
+        if len(named) < len(tools):
+            fix = 'choose one in a server\'s "tools"' if self.servers else "rename one"
+            raise ToolkitError(f"two tools are named {mode(tool.name for tool in tools)!r}; {fix}")
+        return named
+
+    def _bind_methods(self, instance: Any) -> list[Tool]:
+        """Return an instance's public methods as tools."""
+        kind = type(instance)
+        if kind not in self._schemas:
+            for name, _ in inspect.getmembers(kind, is_tool_object):
+                if not (self.is_plain or name.startswith("_")):
+                    raise ToolkitError(
+                        f"{kind.__name__}.{name}: a method is a tool as it is; remove its decorator"
+                    )
+            names = [name for name in list_methods(kind) if name != "close" or not self.can_close(instance)]
+            self._schemas[kind] = {name: FunctionSchema(name, getattr(instance, name)) for name in names}
+        return [schema.bind(getattr(instance, name)) for name, schema in self._schemas[kind].items()]
 
     def collect_rewards(self, instances: Sequence[Any], seconds: float) -> list[Any]:
         """Return each instance's `get_reward()`, or None where there is none. Raises ToolkitError."""
@@ -147,118 +212,48 @@ class Toolkit:
     def _check(self, subject: str, result: Any) -> Any:
         """Return a result of `run_calls`, or raise ToolkitError if it is an exception."""
         if isinstance(result, TimeLimitError):
-            raise ToolkitError(f"--env {self.env}: {subject} timed out; raise tasks.rows.tool_seconds")
+            raise ToolkitError(f"{self._label}: {subject} timed out; raise tasks.rows.tool_seconds")
         if isinstance(result, Exception):
             raise ToolkitError(
-                f"--env {self.env}: {subject} failed: {describe_error(result, self.env)}"
+                f"{self._label}: {subject} failed: {describe_error(result, self.env)}"
             ) from result
         return result
 
     def _describe_tools(self, instance: Any) -> list[Signature]:
         """Return the signatures of an instance's tools. Raises ToolkitError."""
-        from transformers.utils.chat_template_utils import get_json_schema
-
-        signatures = []
-        for name, tool in self.list_tools(instance).items():
-            try:
-                signatures.append(get_json_schema(tool)["function"] | {"name": name})
-            except Exception as error:
-                raise ToolkitError(
-                    f"tool {name!r}: {error}. A tool needs type hints and a docstring with an `Args:` section; "
-                    "start the name of any other function with an underscore"
-                ) from None
+        sessions = [server.open_session({}, SETUP_SECONDS, is_request=True) for server in self.servers]
+        signatures = [tool.signature for tool in self.bind_tools(instance, sessions).values()]
         if not 1 <= len(signatures) <= MAX_TOOLS:
+            wanted = 'in the servers\' "tools"' if self.servers else "public functions"
             raise ToolkitError(
-                f"{self.env or '--tools'}: has {len(signatures)} tools, but needs 1 to {MAX_TOOLS} public functions"
+                f"{self.env or '--tools'}: has {len(signatures)} tools, but needs 1 to {MAX_TOOLS} {wanted}"
             )
         return signatures
 
 
-def load_toolkit(env: str, tools: tuple[str, ...], rewards: tuple[str, ...] = ()) -> Toolkit:
+def load_toolkit(
+    env: str, tools: tuple[str, ...], rewards: tuple[str, ...] = (), is_plain: bool = False
+) -> Toolkit:
     """Return the toolkit of `FILE.py:NAME` and of files of tools. It is loaded again after a time-out.
 
     The files of `rewards` are imported with it, because their functions run on the same thread.
     """
     files = [Path(one.rpartition(":")[0] or one).expanduser() for one in (env, *tools)]
     stamps = tuple(one.stat().st_mtime_ns for one in files if one.is_file())
-    return _load_once(env, tools, rewards, get_worker(), stamps)
+    return _load_once(env, tools, rewards, is_plain, get_worker(), stamps)
 
 
 @lru_cache(maxsize=8)
 def _load_once(
-    env: str, tools: tuple[str, ...], rewards: tuple[str, ...], worker: Worker, stamps: tuple[int, ...]
+    env: str,
+    tools: tuple[str, ...],
+    rewards: tuple[str, ...],
+    is_plain: bool,
+    worker: Worker,
+    stamps: tuple[int, ...],
 ) -> Toolkit:
     """Build a toolkit once for each worker and version of its files."""
     for entry in rewards:
         if (source := entry.rpartition(":")[0]).endswith(".py"):
-            _import("--reward", entry, source)
-    return Toolkit(env, tools)
-
-
-def _import(flag: str, entry: str, source: str) -> ModuleType:
-    """Import a file or a module on the worker. A file that an earlier worker imported runs again."""
-    if source.endswith(".py") and not Path(source).expanduser().is_file():
-        raise ToolkitError(f"{flag} {entry}: there is no file {source}")
-    worker = get_worker()
-    load = partial(import_source, source)
-    try:
-        module = worker.run(load, None)
-        if _importers.get(module.__name__, worker) is not worker and source.endswith(".py"):
-            del sys.modules[module.__name__]
-            module = worker.run(load, None)
-    except Exception as error:
-        raise ToolkitError(f"{flag} {entry}: import failed: {describe_error(error, f'{source}:')}") from error
-    _importers[module.__name__] = worker
-    return module
-
-
-def _load_factories(entry: str) -> dict[str, Callable[[], Any]]:
-    """Return the factories of `FILE.py:NAME` by their names; a single one has the name ""."""
-    source, _, name = entry.rpartition(":")
-    if not source or not name.isidentifier():
-        raise ToolkitError(f"--env {entry}: must have the form FILE.py:CLASS or MODULE:CLASS")
-    module = _import("--env", entry, source)
-    value = getattr(module, name, None)
-    factories: dict[str, Any] = dict(value) if isinstance(value, Mapping) else {"": value}
-    if not factories or not all(isinstance(key, str) and callable(one) for key, one in factories.items()):
-        classes = [
-            key for key, one in vars(module).items() if isinstance(one, type) and hasattr(one, "reset")
-        ]
-        raise ToolkitError(
-            f"--env {entry}: {name!r} must be a class, a factory, or a dict of them by name; "
-            f"the classes with a reset method are: {', '.join(classes) or 'none'}"
-        )
-    return factories
-
-
-def _load_tools(entry: str) -> list[tuple[str, Callable[..., Any]]]:
-    """Return the public functions that a file or module defines or lists in `__all__`, or those of `FILE.py:NAME`."""
-    source, _, name = entry.rpartition(":") if ":" in entry else (entry, "", "")
-    module = _import("--tools", entry, source)
-    if name:
-        if callable(value := getattr(module, name, None)):
-            return [(name, value)]
-        functions: list[Any] = list(value) if isinstance(value, list | tuple) else [value]
-    elif hasattr(module, "__all__"):
-        functions = [getattr(module, key, None) for key in module.__all__]
-    else:
-        own = [one for one in vars(module).values() if getattr(one, "__module__", "") == module.__name__]
-        functions = [one for one in own if inspect.isfunction(inspect.unwrap(one)) and one.__name__[0] != "_"]
-    if not functions or not all(callable(one) and hasattr(one, "__name__") for one in functions):
-        raise ToolkitError(
-            f"--tools {entry}: must be a file of functions, or FILE.py:NAME of a function or a list"
-        )
-    return [(one.__name__, one) for one in functions]
-
-
-@contextmanager
-def _seed_globals(seed: int) -> Iterator[None]:
-    """Seed the global generators of `random` and NumPy within the block."""
-    states = random.getstate(), np.random.get_state()
-    random.seed(seed)
-    np.random.seed(seed % 2**32)
-    try:
-        yield
-    finally:
-        random.setstate(states[0])
-        np.random.set_state(states[1])
+            import_code("--reward", entry, source)
+    return Toolkit(env, tools, is_plain)

@@ -119,7 +119,7 @@ class LlamaForward(BudgetedForward):
         self.device = llama.embedding.device
         self.context = llama.context
         self.allows_gaps = True
-        self.reads_trees = True
+        self.reads_trees = llama.is_wide  # a narrow model stores the scores of all pairs
         self.shares_cache = llama.is_wide
         self.trains_head = llama.head.a is not None
 

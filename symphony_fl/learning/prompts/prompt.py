@@ -31,7 +31,7 @@ class Prompt:
     vote: Vote | None = field(default=None, compare=False)  # applies to answers, not to training samples
     scenario: Any = field(default=None, compare=False)  # a `Scenario`; its completion is a whole episode
     tools: Sequence[dict[str, Any]] = field(default=(), compare=False)  # of a row, offered in `tool_format`
-    tool_format: Any = field(default=None, compare=False)  # a `NativeFormat`
+    tool_format: Any = field(default=None, compare=False)  # a `ToolFormat`
 
 
 def as_prompt(prompt: Prompt | str) -> Prompt:

@@ -24,7 +24,7 @@ from symphony_fl.learning.model.tokenizer import with_plain_text
 from symphony_fl.learning.prompts.markers import MARKERS, to_model_tags, to_think_tags
 from symphony_fl.learning.prompts.prompt import Prompt, as_prompt, task_prompt
 from symphony_fl.learning.prompts.targets import append_prefill, close_reasoning
-from symphony_fl.learning.prompts.tool_formats import NativeFormat, choose_tool_format
+from symphony_fl.learning.prompts.tool_formats import ToolFormat, choose_tool_format
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import ChatSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
@@ -48,12 +48,14 @@ class TaskForm:
     system : a system prompt that precedes the skill's instruction.
     thinking : a model whose template can switch that off may think before it answers.
     native_tools : rows offer their tools in the template's own format, if it has one.
+    short_tools : they offer them in our short format.
     """
 
     chat: bool = False
     system: str = ""
     thinking: bool = False
     native_tools: bool = False
+    short_tools: bool = False
 
     def prompt(self, base: Base | TextModel, task: Task, history: Sequence[tuple[str, str]] = ()) -> Prompt:
         """Render a task, after the (role, text) messages of `history`.
@@ -98,9 +100,11 @@ class TaskForm:
         return replace(prompt, text=text, stop=skill.chat_stop, prefill=prefill, vote=vote)
 
     def _render_row(self, base: Base | TextModel, messages: Messages) -> Prompt:
-        """Render messages. Their tools stay text unless `native_tools` is set and the template accepts them."""
+        """Render messages. Their tools stay text unless a format is set and the template accepts them."""
         tool_format = self.native_tools and choose_tool_format(base.transformers_tokenizer(), self.thinking)
-        if isinstance(tool_format, NativeFormat):
+        if self.short_tools:
+            tool_format = ToolFormat(base.transformers_tokenizer(), self.thinking)
+        if tool_format and (tool_format.is_native or self.short_tools):
             converted, tools = tool_format.convert_messages(messages)
             with suppress(ConversationError, TypeError):  # such as for a signature without parameters
                 if tools:

@@ -9,16 +9,14 @@ are never decoded and encoded again.
 
 from __future__ import annotations
 
-import ast
 import copy
 import json
 import re
-import warnings
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, lru_cache
-from itertools import chain
+from itertools import chain, groupby
 from os.path import commonprefix
 from typing import Any
 
@@ -26,14 +24,16 @@ from jinja2 import TemplateError
 
 from symphony_fl.data.tool_calls import CALL_START, format_calls, split_tools
 from symphony_fl.data.turns import THINK_END
+from symphony_fl.data.values import parse_nested
 from symphony_fl.learning.model.tokenizer import with_plain_text
 from symphony_fl.learning.prompts.markers import decode_texts
 from symphony_fl.learning.prompts.prompt import Prompt
+from symphony_fl.learning.prompts.short_calls import Call as Call
+from symphony_fl.learning.prompts.short_calls import describe_tool, parse_calls
+from symphony_fl.learning.prompts.short_calls import format_call as format_call
 from symphony_fl.learning.prompts.targets import close_reasoning, fit_reasoning
 from symphony_fl.learning.skills.structured import find_calls
 
-Call = dict[str, Any]
-"""A tool's `name` and its `arguments`."""
 Message = dict[str, Any]
 Signature = dict[str, Any]
 
@@ -42,14 +42,6 @@ _PROBE = "SymphonyValue"
 _USER: Message = {"role": "user", "content": "Hello"}
 _TAG = re.compile(r"<[^<>\s]+>|\[/?[A-Z_]+\]")
 _CALL = re.compile(r"[A-Za-z_]\w*\(")
-_TYPES = {
-    "string": "str",
-    "integer": "int",
-    "number": "float",
-    "boolean": "bool",
-    "array": "list",
-    "object": "dict",
-}
 
 
 @dataclass(frozen=True)
@@ -80,7 +72,7 @@ class ToolFormat:
         self, messages: Sequence[Message], tools: Sequence[Signature]
     ) -> tuple[list[Message], Any]:
         """Return the messages and the template's `tools` argument that offer these tools."""
-        offer = "\n".join([INSTRUCTION, *map(_describe_tool, tools)])
+        offer = "\n".join([INSTRUCTION, *map(describe_tool, tools)])
         if messages[0]["role"] == "system":
             offer = f"{messages[0]['content']}\n\n{offer}"
             messages = messages[1:]
@@ -90,14 +82,12 @@ class ToolFormat:
         """Parse the tokens of a turn, which follow the tokens `before`."""
         text = decode_texts(self.tokenizer, [ids])[0].rpartition(THINK_END)[2].strip()
         if not _CALL.match(text):
-            return Turn(text)
-        try:
-            with warnings.catch_warnings(action="ignore"):  # about escape sequences
-                calls = [_read_call(statement, tools) for statement in ast.parse(text).body]
-            json.dumps(calls, ensure_ascii=False).encode()  # only values that JSON and UTF-8 can hold
-        except (SyntaxError, ValueError, TypeError, RecursionError, MemoryError):
-            return Turn(text, problem="invalid syntax; texts need quotes")
-        return Turn("", calls)
+            tagged = read_text(
+                text
+            )  # as an adapter writes them that was trained with `tasks.tool_format=text`
+            return tagged if tagged.calls else Turn(text)
+        calls = parse_calls(text, tools)
+        return Turn("", calls) if calls else Turn(text, problem="invalid syntax; texts need quotes")
 
     def write_turn(self, turn: Turn) -> list[int]:
         """Return the tokens with which the model would write a turn."""
@@ -116,6 +106,54 @@ class ToolFormat:
     def encode_results(self, results: Sequence[tuple[str, str]]) -> list[int]:
         """Return the tokens from the end of a turn to the start of the next, with the (tool, text) `results`."""
         return self._split_turns([(name, self.escape(text)) for name, text in results])[1]
+
+    def encode_follow_up(self, text: str) -> list[int]:
+        """Return the tokens from the end of a reply to the start of the next turn, with a user's message."""
+        return self._split_after(Turn(_PROBE), [{"role": "user", "content": self.escape(text)}])[1]
+
+    def encode_episode(self, messages: Sequence[Mapping[str, Any]]) -> tuple[list[int], list[int]]:
+        """Return the tokens of a row's messages after the prompt, and a 1 for each that the model is to learn."""
+        ids: list[int] = []
+        learned: list[int] = []
+        for message, step in _group_results(messages):
+            if isinstance(step, Turn):
+                added = self.write_turn(step)
+            else:
+                added = self.encode_results(step) if step else self.encode_follow_up(message["content"])
+                if added[:1] == ids[-1:]:
+                    added = added[1:]
+            ids += added
+            learned += [int(isinstance(step, Turn) and message.get("weight") != 0)] * len(added)
+        return ids, learned
+
+    def convert_messages(self, messages: Sequence[Message]) -> tuple[list[Message], list[Signature]]:
+        """Return a row's messages with its calls and results in this format, and the tools of its system text."""
+        converted = []
+        tools: list[Signature] = []
+        if messages[0]["role"] == "system":
+            system, tools = split_tools(messages[0]["content"])
+            converted = [{"role": "system", "content": system}] if system else []
+            messages = messages[1:]
+        for message, step in _group_results(messages):
+            if isinstance(step, Turn) and step.calls:
+                converted.append(self._build_message(step))
+            elif isinstance(step, list):
+                converted += self._build_results(step)
+            else:
+                converted.append(dict(message))
+        return converted, tools
+
+    def encode_target(self, text: str) -> list[int] | None:
+        """Return the tokens of a row's answer with calls; None if it has none, or the template cannot write them."""
+        with suppress(TemplateError):
+            return self.write_turn(turn) if (turn := read_text(text)).calls else None
+        return None
+
+    def decode_answer(self, ids: Sequence[int], prompt: Prompt) -> str | None:
+        """Return a completion with calls in the form of the rows' answers; None if it has no call."""
+        length = next((index + 1 for index, token in enumerate(ids) if token in self.end_ids), len(ids))
+        turn = self.read_turn(ids[:length], self._encode(prompt.text), prompt.tools)
+        return f"{turn.text}\n{format_calls(turn.calls)}".strip() if turn.calls else None
 
     def escape(self, text: str) -> str:
         """Break up all tags by which a text could end its message or pose as a call or a result."""
@@ -152,6 +190,10 @@ class ToolFormat:
             call = {"name": results[0][0], "arguments": {"value": _PROBE}}  # some templates allow only one
             turn = Turn("", [call])
             following = self._build_results(results)
+        return self._split_after(turn, following)
+
+    def _split_after(self, turn: Turn, following: Sequence[Message]) -> tuple[list[int], list[int]]:
+        """Return the tokens that close a turn after its `_PROBE`, and those of the following messages."""
         start = [_USER, self._build_message(turn)]
         closing, whole = (
             self._encode(self._render(messages, is_open=messages is not start).partition(_PROBE)[2])
@@ -189,6 +231,8 @@ class NativeFormat(ToolFormat):
         written = self.tokenizer.decode(ids)
         text = decode_texts(self.tokenizer, [ids])[0]
         text = text.rpartition(THINK_END)[2].strip()
+        if _is_plain_json(text, tools) and not (_TAG.match(self._opening) and self._opening in written):
+            return Turn(text)
         calls = []
         with suppress(Exception):  # the parsers raise many kinds of error for malformed text
             if getattr(self.tokenizer, "response_template", None):
@@ -224,34 +268,6 @@ class NativeFormat(ToolFormat):
             {"role": "tool", "name": name, "tool_call_id": "call00000", "content": text}
             for name, text in results
         ]
-
-    def convert_messages(self, messages: Sequence[Message]) -> tuple[list[Message], list[Signature]]:
-        """Return a row's messages with its calls as the template takes them, and the tools of its system text."""
-        system, tools = split_tools(messages[0]["content"]) if messages[0]["role"] == "system" else ("", [])
-        if not tools:
-            return list(messages), []
-        converted = [{"role": "system", "content": system}] if system else []
-        names: list[str] = []
-        for message in messages[1:]:
-            if message["role"] == "assistant" and (turn := _read_text(message["content"])).calls:
-                names = [call["name"] for call in turn.calls]
-                message = self._build_message(turn)
-            elif message["role"] == "tool":
-                (message,) = self._build_results([(names.pop(0) if names else "tool", message["content"])])
-            converted.append(message)
-        return converted, tools
-
-    def encode_target(self, text: str) -> list[int] | None:
-        """Return the tokens of a row's answer with calls; None if it has none, or the template cannot write them."""
-        with suppress(TemplateError):
-            return self.write_turn(turn) if (turn := _read_text(text)).calls else None
-        return None
-
-    def decode_answer(self, ids: Sequence[int], prompt: Prompt) -> str | None:
-        """Return a completion with calls in the form of the rows' answers; None if it has no call."""
-        length = next((index + 1 for index, token in enumerate(ids) if token in self.end_ids), len(ids))
-        turn = self.read_turn(ids[:length], self._encode(prompt.text), prompt.tools)
-        return f"{turn.text}\n{format_calls(turn.calls)}".strip() if turn.calls else None
 
     def is_usable(self) -> bool:
         """Return whether the template shows tools and results, and its own call reads back."""
@@ -289,50 +305,30 @@ def choose_tool_format(tokenizer: Any, thinking: bool) -> ToolFormat:
     return ToolFormat(tokenizer, thinking)
 
 
-def _read_text(text: str) -> Turn:
+def _group_results(
+    messages: Sequence[Mapping[str, Any]],
+) -> Iterator[tuple[Mapping[str, Any], Turn | list[tuple[str, str]] | None]]:
+    """Yield each of a row's messages with its turn, if it is the model's. Consecutive results come as one list."""
+    names: list[str] = []
+    for role, group in groupby(messages, key=lambda message: message["role"]):
+        if role == "tool":
+            yield {}, [(names.pop(0) if names else "tool", one["content"]) for one in group]
+            continue
+        for message in group:
+            turn = read_text(message["content"]) if role == "assistant" else None
+            names = [call["name"] for call in turn.calls] if turn else []
+            yield message, turn
+
+
+def read_text(text: str) -> Turn:
     """Return the turn of a row's reply, whose calls are written as in `data/tool_calls.py`."""
     return Turn(text.partition(CALL_START)[0].strip(), find_calls(text) or [] if CALL_START in text else [])
 
 
-def format_call(call: Call) -> str:
-    """Return a call in Python's syntax."""
-    values = {
-        name: json.dumps(value, ensure_ascii=False) if isinstance(value, str) else repr(value)
-        for name, value in call["arguments"].items()
-    }
-    return f"{call['name']}({', '.join(f'{name}={value}' for name, value in values.items())})"
-
-
-def _describe_tool(tool: Signature) -> str:
-    """Return one line with a tool's parameters and descriptions."""
-    parameters: Mapping[str, Any] = tool["parameters"]["properties"]
-    required = tool["parameters"].get("required", ())
-    declared = []
-    for name, schema in parameters.items():
-        default = "" if name in required else " = ..."
-        declared.append(f"{name}: {_describe_type(schema)}{default}")
-    notes = [f"{name}: {one['description']}" for name, one in parameters.items() if one.get("description")]
-    return " ".join(f"{tool['name']}({', '.join(declared)}): {tool['description']} {' '.join(notes)}".split())
-
-
-def _describe_type(schema: Mapping[str, Any]) -> str:
-    """Return a JSON schema's choices, or its type by Python's name."""
-    if "enum" in schema:
-        return " | ".join(json.dumps(value, ensure_ascii=False) for value in schema["enum"])
-    kinds = schema.get("type", "any")
-    return " | ".join(_TYPES.get(kind, kind) for kind in ([kinds] if isinstance(kinds, str) else kinds))
-
-
-def _read_call(statement: ast.stmt, tools: Sequence[Signature]) -> Call:
-    """Return the call of a statement whose arguments are literals. Raises ValueError. Nothing is evaluated."""
-    node = statement.value if isinstance(statement, ast.Expr) else None
-    if not isinstance(node, ast.Call) or not isinstance(node.func, ast.Name):
-        raise ValueError("not a call")
-    known: Mapping[str, Any] = next(
-        (tool["parameters"]["properties"] for tool in tools if tool["name"] == node.func.id), {}
-    )
-    names = [*known, *(f"argument_{index + 1}" for index in range(len(known), len(node.args)))]
-    pairs = [*zip(names, node.args, strict=False), *((one.arg, one.value) for one in node.keywords)]
-    if len({name for name, _ in pairs if name}) < len(pairs):
-        raise ValueError("a repeated argument")
-    return {"name": node.func.id, "arguments": {name: ast.literal_eval(value) for name, value in pairs}}
+def _is_plain_json(text: str, tools: Sequence[Signature]) -> bool:
+    """Return whether a text is a JSON reply, which may have a `name` without being a call."""
+    value = parse_nested(text) if text.startswith(("{", "[")) else None
+    first = value[0] if value and isinstance(value, list) else value
+    if not isinstance(first, dict) or first.keys() & {"arguments", "parameters", "function"}:
+        return False
+    return all(first.get("name") != tool.get("name") for tool in tools)

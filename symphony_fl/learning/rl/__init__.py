@@ -2,7 +2,7 @@
 
 sampling.py          completions with log-probabilities; greedy accuracy; inverse_cdf.py: token draws
 beam_search.py       the candidates of a vote; episode_sampling.py: several turns with tools
-exploration.py       episodes that try unused tools
+exploration.py       episodes that try unused tools; demonstrations.py: episodes as supervised targets
 grpo.py              the local learner of eq. 7; grpo_loss.py: its mathematics; grpo_settings.py
 policy_gradient.py   the step that learners share; batches.py, shared_prompts.py, adamw.py: its parts
 micro_batches.py     passes that fit the memory budget; token_scores.py: logits in chunks

@@ -74,19 +74,25 @@ def play_episodes(
     ends: Collection[int],
     padding: int,
     is_late: Callable[[int], bool] | None,
+    room: int | None = None,
 ) -> None:
     """Play the episodes to their ends, within T tokens each and the model's context.
 
-    A turn ends at a token in `ends`. `is_late` tells whether to abandon an episode, by its index.
+    A turn ends at a token in `ends`. `is_late` tells whether to abandon an episode, by its index. If a turn could
+    make the batch grow by more than `room` tokens, the episodes pause before it.
     """
     reader = BatchReader(forward, padding)
     allows_gaps = getattr(forward, "allows_gaps", False)
     longest = max(len(episode.prompt_ids) for episode in episodes)
     limit = uniforms_BT.shape[1]
+    planned = min(longest + limit, _measure_width(episodes) + (room or limit))
     detour_draws = uniforms_BT[:, -1].tolist()
     unread: dict[int, list[int]] = {}
     while active := {row: episode for row, episode in enumerate(episodes) if not episode.ending}:
-        if allows_gaps and unread and reader.width + max(map(len, unread.values())) < longest + limit:
+        needed = _measure_width(active.values()) + episodes[0].limits.turn_tokens
+        if unread and planned < min(needed, longest + limit):
+            return
+        if allows_gaps and unread and reader.width + max(map(len, unread.values())) < planned:
             reader.extend(unread)
         else:  # also closes the gaps once they exceed the memory plan
             reader.restart({row: [*episode.prompt_ids, *episode.ids] for row, episode in active.items()})
@@ -129,3 +135,8 @@ def play_episodes(
         unread = {
             row: episode.ids[lengths[row] - 1 :] for row, episode in active.items() if not episode.ending
         }
+
+
+def _measure_width(episodes: Collection[Episode]) -> int:
+    """Return the tokens of the longest episode, with its prompt."""
+    return max(len(episode.prompt_ids) + len(episode.ids) for episode in episodes)

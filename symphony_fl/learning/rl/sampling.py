@@ -57,6 +57,7 @@ from symphony_fl.learning.step_hook import run_step_hook
 logger = logging.getLogger(__name__)
 
 TOKENS_PER_BATCH = 16384  # of greedy decoding, so that callers can report progress
+EPISODE_ROOM = 512  # tokens per episode for which memory is planned at first
 
 Observer = Callable[[int, list[int]], bool]
 """Receives a row and its token ids after each new token, and returns whether to end the row."""
@@ -215,13 +216,17 @@ def _play(
         one.to(forward.device) for one in left_padded([episode.prompt_ids for episode in episodes], padding)
     )
     _check_length(prompt_ids.shape[1], uniforms_BT.shape[1], forward.context)
-    room = prompt_ids.new_ones(len(episodes), uniforms_BT.shape[1])
-    tokens = Tokens(prompt_ids, prompt_mask, room, room)
     ends = {tokenizer.eos_token_id, *end_ids, *episodes[0].scenario.format.end_ids}
-    with _pack_weights(forward, tokens):
-        for rows in split_rows(forward, tokens, "sample"):
-            is_late = observe and partial(lambda start, row: observe(start + row, []), rows.start)
-            play_episodes(forward, episodes[rows], uniforms_BT[rows], choose, ends, padding, is_late)
+    while rows := [row for row, episode in enumerate(episodes) if not episode.ending]:
+        tokens = _reserve_room([episodes[row] for row in rows], uniforms_BT.shape[1], padding)
+        with _pack_weights(forward, tokens):
+            for part in split_rows(forward, tokens, "sample"):
+                own = rows[part]
+                batch = [episodes[row] for row in own]
+                is_late = observe and partial(lambda own, index: observe(own[index], []), own)
+                play_episodes(
+                    forward, batch, uniforms_BT[own], choose, ends, padding, is_late, tokens.widths[1]
+                )
     pad = partial(_pad_rows, forward.device)
     return Rollout(
         prompt_ids,
@@ -233,6 +238,15 @@ def _play(
         episodes=episodes,
         turn_mask=pad([episode.sampled for episode in episodes]).long(),
     )
+
+
+def _reserve_room(episodes: Sequence[Episode], limit: int, padding: int) -> Tokens:
+    """Return the episodes' tokens so far, with room for their next turns. Few episodes reach a generous `limit`."""
+    played = max(len(episode.ids) for episode in episodes)
+    wanted = max(EPISODE_ROOM, played, 2 * episodes[0].limits.turn_tokens)
+    ids, mask = left_padded([[*episode.prompt_ids, *episode.ids] for episode in episodes], padding)
+    room = ids.new_ones(len(episodes), min(wanted, limit - played))
+    return Tokens(ids, mask, room, room)
 
 
 def _pad_rows(device: torch.device, rows: Sequence[Sequence[float]], value: int = 0) -> torch.Tensor:
@@ -369,7 +383,8 @@ def complete_greedily(
         texts = [(prompts[index].text, prompts[index].whole) for index in indices[:batch_size]]
         encoded = prompt_tokens(tokenizer, texts)
         shared = count_long_prefix(encoded)
-        widths = accumulate((len(ids) - shared + max_new_tokens for ids in encoded), max)
+        room = min(max_new_tokens, EPISODE_ROOM) if prompts[0].scenario else max_new_tokens
+        widths = accumulate((len(ids) - shared + room for ids in encoded), max)
         size = max(1, sum(rows * width <= TOKENS_PER_BATCH for rows, width in enumerate(widths, 1)))
         batch, indices = (retried.pop(), indices) if retried else (indices[:size], indices[size:])
         try:

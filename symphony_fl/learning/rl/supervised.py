@@ -21,6 +21,7 @@ from symphony_fl.learning.prompts.targets import format_target
 from symphony_fl.learning.prompts.task_form import find_reply_end
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.batches import TextRows, encoded
+from symphony_fl.learning.rl.demonstrations import compute_episode_losses, encode_demonstrations
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.label_skew import Offsets, compute_offsets
 from symphony_fl.learning.rl.micro_batches import split_rows
@@ -72,6 +73,9 @@ class Supervision:
         base = gradient.policy.base
         settings = gradient.settings
         prompts = [settings.form.prompt(base, task) for task in tasks]
+        if prompts[0].scenario:
+            yield from self._teach_episodes(gradient, prompts, meter)
+            return
         rows = encode_targets(base, settings, tasks, prompts)
         by_skill = {task.skill: prompt for task, prompt in zip(tasks, prompts, strict=True)}
         offsets = {
@@ -87,6 +91,18 @@ class Supervision:
             loss = -(logprobs * part.completion_mask).sum()
             meter.add("supervised/loss", float(loss.detach()), int(part.completion_mask.sum()))
             yield self.weight * loss / total
+
+    def _teach_episodes(
+        self, gradient: PolicyGradient, prompts: Sequence[Prompt], meter: Meter
+    ) -> Iterator[torch.Tensor]:
+        """Yield the losses of the prompts' demonstrations."""
+        if not (batch := encode_demonstrations(gradient, prompts)):
+            return
+        mean = 0.0
+        for loss in compute_episode_losses(gradient, batch):
+            mean += float(loss.detach())
+            yield self.weight * loss
+        meter.add("supervised/loss", mean)
 
 
 def measure_loss(policy: Policy, settings: GRPOSettings, tasks: Sequence[Task]) -> tuple[float, int]:

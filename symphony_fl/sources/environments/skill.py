@@ -12,15 +12,18 @@ from typing import TYPE_CHECKING, Any, ClassVar
 import numpy as np
 
 from symphony_fl.data.examples import Example
+from symphony_fl.data.tool_calls import format_calls
 from symphony_fl.data.units import Unit
 from symphony_fl.learning.environments.arguments import match_name
-from symphony_fl.learning.environments.episode import Episode, Limits, Scenario, Transcript
+from symphony_fl.learning.environments.episode import FAILURES, Episode, Limits, Scenario, Transcript
 from symphony_fl.learning.environments.toolkit import ROUTE, RouteError, Toolkit, load_toolkit
 from symphony_fl.learning.environments.worker import get_worker
+from symphony_fl.learning.prompts.short_calls import parse_calls, to_identifier
 from symphony_fl.learning.skills.base import SkillError, Task
 from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer
 from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, hash_prompt, read_stamp
 from symphony_fl.learning.skills.reward_functions import check_rewards
+from symphony_fl.sources.environments.logs import DEMONSTRATION, ORIGINAL, list_calls, list_follow_ups
 from symphony_fl.sources.environments.tasks import (
     IDENTITY,
     KIND_COLUMNS,
@@ -49,6 +52,7 @@ class EnvironmentSkill(PromptAnswer):
     kinds: tuple[str, ...] = ()
     generated_tasks: int = 0
     limits: Limits = field(default_factory=Limits)
+    is_plain: bool = False
     runs_tools: ClassVar[bool] = True
     fixed_options: ClassVar[tuple[str, ...]] = ("stop",)
 
@@ -71,13 +75,13 @@ class EnvironmentSkill(PromptAnswer):
 
     def load_toolkit(self) -> Toolkit:
         """Return the environment and the tools. Raises ToolkitError."""
-        return load_toolkit(self.env, self.tools, self.rewards.entries if self.rewards else ())
+        return load_toolkit(self.env, self.tools, self.rewards.entries if self.rewards else (), self.is_plain)
 
     def _read(self, source: RowSource, progress: Progress | None) -> RowSet:
         toolkit = self.load_toolkit()  # before anything else imports its files
         if source.path in ("", GENERATED):
             return generate_rows(list_cells(toolkit), self.generated_tasks)
-        rows = read_rows(source, read_stamp(source.path))
+        rows = read_rows(source, read_stamp(source.path), self.is_plain)
         if source.protected is None:  # a plan's made-up rows lack the arguments of `reset`
             _check_rows(rows, toolkit, source.path)
         return rows
@@ -121,6 +125,9 @@ class EnvironmentSkill(PromptAnswer):
             row = cell | {"seed": 0} | row
         toolkit.bind(row, pads=True)  # so that a bad cell costs its row, not the batch
         signatures = toolkit.signatures[toolkit.route(row)]
+        cells = task.example.columns if task.example and not self.is_plain else {}
+        if not self.is_plain:  # the run's tools replace those that the row lists
+            messages, _ = tool_format.convert_messages(messages)
 
         def render(opening: str) -> Prompt:
             """Return the prompt with the text from `reset`, which a request replaces if it is a generated task."""
@@ -131,16 +138,39 @@ class EnvironmentSkill(PromptAnswer):
             )
             return prompt if form.thinking else replace(prompt, text=close_reasoning(prompt.text))
 
-        settings = hash_prompt(task.prompt), lambda opening: render(opening).text, tool_format, self.limits
-        return replace(render(""), scenario=Scenario(self.load_toolkit, row, *settings, is_request))
+        scenario = Scenario(
+            self.load_toolkit,
+            row,
+            hash_prompt(task.prompt),
+            lambda opening: render(opening).text,
+            tool_format,
+            self.limits,
+            is_request,
+            follow_ups=list_follow_ups(cells),
+            demonstration=cells.get(DEMONSTRATION) or (),
+            needs_reply=self.rewards is not None or self.metric not in ("reward", "tool_calls"),
+        )
+        return replace(render(""), scenario=scenario)
 
     def extract_reply(self, completion: str) -> tuple[str, str]:
+        """Return the last reply, or the result with which the environment ended the episode."""
         role, text = (parse_transcript(completion) or [("reply", completion)])[-1]
-        return (text, "") if role == "reply" else ("", text)
+        if role == "call":
+            return "", "the episode was over before this call"
+        return (text, "") if role in ("reply", "result") else ("", text)
+
+    def extract_calls(self, task: Task, completion: str) -> str:
+        """Return all calls of an episode in the form of the rows' answers. A malformed one gets an empty name."""
+        toolkit = self.load_toolkit()
+        tools = toolkit.signatures[toolkit.route(_list_columns(task.example))]
+        turns = [text for role, text in parse_transcript(completion) if role == "call"]
+        return format_calls([call for text in turns for call in parse_calls(text, tools) or [{"name": ""}]])
 
     def verify(self, task: Task, completion: str) -> float:
         if self.metric == "reward":
             return self.score([task], [completion])[1][0]
+        if self.metric == "tool_calls" and (calls := self.extract_calls(task, completion)):
+            return super().verify(task, calls)
         return super().verify(task, self.extract_reply(completion)[0])
 
     def break_down(self, task: Task, completion: str, score: float) -> dict[str, float]:
@@ -162,7 +192,8 @@ class EnvironmentSkill(PromptAnswer):
             )
             if own and fmean(score for _, score in own) < WEAK_SCORE:
                 uncalled += len(
-                    {tool["name"] for tool in tools} - {line.partition("(")[0] for line in calls.splitlines()}
+                    {to_identifier(tool["name"]) for tool in tools}
+                    - {line.partition("(")[0] for line in calls.splitlines()}
                 )
         return {"uncalled_tools": float(uncalled)}
 
@@ -175,7 +206,7 @@ class EnvironmentSkill(PromptAnswer):
     ) -> tuple[list[float], list[float]]:
         """Return each episode's reward, the sum of `get_reward` and the reward functions, and its score.
 
-        Without either, the metric on the final reply is the reward. A tool's time-out gives the lowest reward.
+        Without either, the metric on the final reply is the reward. A time-out or a lost server gives the lowest.
         """
         if not self.has_rewards:
             if self.metric == "reward":
@@ -188,7 +219,7 @@ class EnvironmentSkill(PromptAnswer):
                 f"rows of {self.name!r}: rewards judge an environment after an episode, not a text"
             )
         episodes = [text.episode for text in texts if isinstance(text, Transcript)]
-        judged = [index for index, episode in enumerate(episodes) if episode.ending != "timeout"]
+        judged = [index for index, episode in enumerate(episodes) if episode.ending not in FAILURES.values()]
         low, high = self.reward_range
         rewards = np.full(len(tasks), low, dtype=float)
         if judged:
@@ -204,6 +235,8 @@ class EnvironmentSkill(PromptAnswer):
         if self.rewards is not None:
             rows = [_list_columns(task.example) for task in tasks]
             columns = {name: [row.get(name) for row in rows] for row in rows for name in row}
+            if episodes[0].servers:
+                columns["servers"] = [episode.servers for episode in episodes]
             call = partial(
                 self.rewards,
                 [
@@ -234,7 +267,9 @@ def _append_text(messages: Sequence[dict[str, str]], text: str) -> list[dict[str
 def _list_columns(example: Example | None) -> dict[str, Any]:
     """Return the user's own columns of a row."""
     columns = example.columns if example else {}
-    return {name: value for name, value in columns.items() if name not in (IDENTITY, MESSAGES)}
+    added = (IDENTITY, MESSAGES, DEMONSTRATION, ORIGINAL)
+    own = {name: value for name, value in columns.items() if name not in added}
+    return own | dict(columns.get(ORIGINAL) or {})
 
 
 @lru_cache(maxsize=16)
@@ -252,12 +287,18 @@ def _list_kind_columns(rows: RowSet) -> list[str]:
 
 @lru_cache(maxsize=16)
 def _check_rows(rows: RowSet, toolkit: Toolkit, path: str) -> None:
-    """Raise SkillError for the first row that no environment's `reset` can take."""
-    for index, example in enumerate(rows.examples if toolkit.env else ()):
+    """Raise SkillError for the first row that no environment's `reset` can take, or that calls an unknown tool."""
+    has_logs = DEMONSTRATION in rows.examples.column_names
+    for index, example in enumerate(rows.examples if toolkit.env or has_logs else ()):
         try:
             toolkit.bind({"prompt": []} | _list_columns(example), pads=False)
         except RouteError as error:
             raise SkillError(f"{path}, {rows.examples.locate(index)}: {error}") from None
+        known = {tool["name"] for tool in toolkit.signatures[toolkit.route(example.columns)]}
+        for call in list_calls(example.columns.get(DEMONSTRATION) or ()):
+            if call["name"] not in known:
+                problem = f"the log calls {call['name']!r:.80}; add that tool, or remove the row"
+                raise SkillError(f"{path}, {rows.examples.locate(index)}: {problem}")
 
 
 def list_kinds(rows: RowSet) -> list[str]:

@@ -21,6 +21,7 @@ from symphony_fl.learning.environments.episode import Limits, Transcript, start_
 from symphony_fl.learning.skills.answers import infer_metric
 from symphony_fl.learning.skills.base import SkillError
 from symphony_fl.learning.skills.datasets.row_sets import RowSet
+from symphony_fl.sources.environments.logs import DEMONSTRATION, ORIGINAL
 from symphony_fl.sources.environments.skill import EnvironmentSkill, list_kinds
 from symphony_fl.sources.environments.tasks import IDENTITY, MAX_KINDS
 from symphony_fl.training.choices import ExplainedValues
@@ -30,8 +31,7 @@ if TYPE_CHECKING:
     from symphony_fl.learning.selfplay.common_start import Teacher
     from symphony_fl.training.duration import Costs
 
-EPISODE_TOKENS = 512
-THINKING_TOKENS = 512  # per turn
+SAMPLE_ROWS = 500  # that decide the metric and the limits
 GENERATED_TASKS = 10_000
 WARM_START_STEPS = 16
 TYPICAL_TOKENS = 55  # of an episode with two calls; also the decoding steps of a batch
@@ -44,11 +44,21 @@ class Environments(Source):
 
     name = "environments"
     noun = "an environment or tools (kind: environments)"
-    own_options = ("env", "tools", "kinds", "generated_tasks", "warm_start", "warm_start_tools", *_LIMITS)
+    own_options = (
+        "env",
+        "tools",
+        "episodes",
+        "kinds",
+        "generated_tasks",
+        "warm_start",
+        "warm_start_tools",
+        *_LIMITS,
+    )
     unused_options = ("documents", "labels", "stop", "multiline", "unlabelled")
     exported_options = (
         *("name", "kind", "metric", "prompt", "template", "layout", "max_new_tokens", "generated_tasks"),
         *_LIMITS,
+        "episodes",
     )
     load_arguments = ("env", "tools")
     min_steps = 30
@@ -67,6 +77,7 @@ class Environments(Source):
 
     def infer_tasks(self, plan: PlanContext) -> Values:
         from symphony_fl.learning.prompts.tool_formats import choose_tool_format
+        from symphony_fl.sources.environments.limits import choose_limits
 
         if not plan.chat:
             raise LocalRecipeError(
@@ -79,31 +90,34 @@ class Environments(Source):
                 part.load_rows()
                 for part in replace(skill, metric="reward").list_parts()[: len(skill.files) or 1]
             ]
-            has_reward = skill.load_toolkit().has_reward
+            toolkit = skill.load_toolkit()
         except SkillError as error:
             raise LocalRecipeError(str(error)) from None
         examples = sets[0].examples
-        options = {"max_new_tokens": EPISODE_TOKENS + 3 * THINKING_TOKENS * thinking}
-        values: Values = options | {"turn_tokens": Limits.turn_tokens + THINKING_TOKENS * thinking}
-        answers = [one.answers for one in examples[:: -(-len(examples) // 500)] if one.answers]
+        has_reward = toolkit.has_reward
+        sample = examples[:: -(-len(examples) // SAMPLE_ROWS)]
+        tool_format = choose_tool_format(plan.model.tokenizer, thinking)
+        values: Values = choose_limits(plan.model, tool_format, toolkit.signatures.values(), sample, thinking)
+        answers = [one.answers for one in sample if one.answers]
         if not (has_reward or skill.rewards or answers):
             raise LocalRecipeError(
                 "nothing judges the episodes; add get_reward(), --reward, or a column of answers"
             )
-        values["metric"] = plan.given.get("metric") or (
-            "reward" if has_reward or not answers else infer_metric(answers)
-        )
+        if plan.given.get("metric"):
+            values["metric"] = plan.given["metric"]
+        elif has_reward or not answers:
+            values["metric"] = "reward"
+        elif examples.answer_column in (sample[0].columns.get(ORIGINAL) or ()):
+            values["metric"] = "tool_calls"
+        else:
+            values["metric"] = infer_metric(answers)
         if values["metric"] != "reward":
             values["answer"] = examples.answer_column
         if examples.prompt_column != IDENTITY and not (examples.conversational or examples.template):
             values["prompt"] = examples.prompt_column
         if plan.given.get("levels") != "none":
             values["kinds"] = _choose_kinds(sets)
-        if not (
-            thinking
-            or choose_tool_format(plan.model.tokenizer, thinking).is_native
-            or plan.recipe.adapter.start
-        ):
+        if not (thinking or tool_format.is_native or plan.recipe.adapter.start):
             values["warm_start"] = WARM_START_STEPS
         if plan.on_devices and plan.given.get("warm_start", values.get("warm_start")):
             values["warm_start_tools"] = (
@@ -119,6 +133,9 @@ class Environments(Source):
             parts.append("reward")
         if general["exchange"]["selection"]["name"] == "topk":
             parts.append("exchange")
+        skill = cast(EnvironmentSkill, build_row_skill(plan.recipe, plan.recipe.tasks.rows[0]))
+        if not plan.recipe.privacy.epsilon and _has_logs(replace(skill, metric="reward")):
+            parts.append("demonstrations")
         choices = select_parts("tools", *parts)
         if not plan.recipe.open_ended:
             choices += select_parts("text", "decay")
@@ -139,6 +156,10 @@ class Environments(Source):
             f"up to {rows.max_turns} turns of {rows.turn_tokens} tokens; a result may have "
             f"{rows.observation_tokens} tokens and take {rows.tool_seconds:g} s"
         )
+        if any(map(toolkit.can_close, toolkit.samples.values())):
+            lines["episode"] += "; close() cleans up, and is not a tool"
+        if getattr(recipe.learner, "supervised", 0):
+            lines["logs"] = "an episode starts at the request, and the logged turns are supervised targets"
         if rows.warm_start:
             lines["warm start"] = (
                 f"{rows.warm_start} steps on made-up episodes with {rows.warm_start_tools} tools"
@@ -157,9 +178,10 @@ class Environments(Source):
         yield "warm_start_tools", rows.warm_start, "needs warm_start above 0"
 
     def check_recipe(self, recipe: Recipe) -> None:
+        teaches = getattr(recipe.learner, "supervised", 0)
         for key, is_valid, fix in (
             ("learner", isinstance(recipe.learner, GRPOOptions), "must be 'grpo'"),
-            ("learner.supervised", not getattr(recipe.learner, "supervised", 0), "must be 0"),
+            ("learner.supervised", not (teaches and recipe.privacy.epsilon), "must be 0 in a private run"),
             ("strategy", recipe.strategy.name != "centralized", "cannot be 'centralized'"),
             ("selfplay", recipe.selfplay.name == "none", "must be 'none'"),
             ("feedback", recipe.feedback.name == "none", "must be 'none'"),
@@ -187,6 +209,16 @@ class Environments(Source):
         from symphony_fl.learning.model.text_model import load_text_model
         from symphony_fl.learning.prompts.tool_formats import Turn
 
+        if getattr(recipe.learner, "supervised", 0) and not _has_logs(skill):
+            raise SkillError(f"learner.supervised: must be 0, because {skill.path} has no logs with calls")
+        for server in skill.load_toolkit().servers:
+            if server.settings.allow is None:
+                raise SkillError(
+                    f"{server.label}: training calls tools with arbitrary arguments. Connect it to test data, and add "
+                    f'"allow": [...] with those that may run, or ["*"]. It has: {", ".join(server.validators)}'
+                )
+            for warning in server.list_warnings():
+                report(f"warning: {printable(warning, 800)}")
         model = load_text_model(recipe.model.name, recipe.model.revision)
         form = task_form(recipe)
         for part in skill.list_parts()[: len(skill.files) or 1]:
@@ -206,6 +238,7 @@ class Environments(Source):
                 report(
                     f"warning: {part.path}: {solved} of {len(tasks)} tried tasks get the full reward without any call"
                 )
+        skill.load_toolkit().close()
 
     def build_skill(self, recipe: Recipe, rows: RowsOptions, **fields: Any) -> EnvironmentSkill:
         return EnvironmentSkill(
@@ -214,6 +247,7 @@ class Environments(Source):
             kinds=tuple(rows.kinds),
             generated_tasks=rows.generated_tasks,
             limits=Limits(**rows.model_dump(include=set(_LIMITS))),
+            is_plain=rows.episodes == "plain",
             **fields,
         )
 
@@ -228,6 +262,8 @@ class Environments(Source):
         return WarmStart(toolsets, rows.warm_start, recipe.seed, RATE * choose_scale(recipe).rate_factor)
 
     def adjust_costs(self, recipe: Recipe, costs: Costs) -> Costs:
+        from symphony_fl.sources.environments.limits import THINKING_TOKENS
+
         thoughts = recipe.tasks.thinking * THINKING_TOKENS
         lengths = costs.prompt + TYPICAL_TOKENS, DISTINCT_TOKENS + thoughts, TYPICAL_TOKENS + 2 * thoughts
         return costs._replace(**dict(zip(("prompt", "completion", "longest"), lengths, strict=True)))
@@ -239,6 +275,12 @@ class Environments(Source):
 
 
 ENVIRONMENTS = Environments()
+
+
+def _has_logs(skill: EnvironmentSkill) -> bool:
+    """Return whether any training file has demonstrations."""
+    parts = skill.list_parts()[: len(skill.files) or 1]
+    return any(DEMONSTRATION in part.load_rows().examples.column_names for part in parts)
 
 
 def _choose_kinds(sets: Sequence[RowSet]) -> list[str]:

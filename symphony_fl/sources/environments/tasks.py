@@ -27,6 +27,7 @@ from symphony_fl.learning.environments.arguments import get_cell
 from symphony_fl.learning.environments.toolkit import ROUTE, Toolkit, ToolkitError
 from symphony_fl.learning.skills.answers import check_answer
 from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, Stamp
+from symphony_fl.sources.environments.logs import split_logs
 
 IDENTITY = "_task"
 MESSAGES = "_messages"
@@ -73,9 +74,14 @@ def generate_rows(cells: tuple[Cell, ...], count: int) -> RowSet:
 
 
 @lru_cache(maxsize=16)
-def read_rows(source: RowSource, stamp: Stamp) -> RowSet:
+def read_rows(source: RowSource, stamp: Stamp, is_plain: bool = False) -> RowSet:
     """Read rows once per version of their file. Only a column with a usual name becomes the prompt unasked."""
     table = source.read_table()
+    if not (is_plain or source.template):
+        by_calls = source.metric == "tool_calls"
+        table = split_logs(
+            table, source.prompt, answers_by_calls=by_calls, is_protected=source.protected is not None
+        )
     needs_answers = source.metric != "reward"
     if not _has_prompts(source, table):
         numbered = zip(table.numbers, table, strict=True)
@@ -104,8 +110,10 @@ def read_rows(source: RowSource, stamp: Stamp) -> RowSet:
         skipped = examples.skipped
         examples = _identify(table.source, rows, examples.answer_column)
         examples.skipped = skipped
-    elif source.deduplicate:
+    elif source.deduplicate and is_plain:
         examples.drop_duplicates()
+    elif source.deduplicate:  # the same request is another task in another state
+        examples.drop_duplicates([hash_row(examples.get_row(index)) for index in range(len(examples))])
     examples.unused_columns = []  # `reset` and the rewards may read them all
     return RowSet(examples)
 

@@ -11,20 +11,16 @@ import logging
 import random
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime, timedelta
 from typing import Any
 
-import torch
-from torch.nn.utils.rnn import pad_sequence
-
 from symphony_fl.learning.model.base_model import Base
-from symphony_fl.learning.model.tokenizer import left_padded
 from symphony_fl.learning.prompts.context import prompt_tokens
 from symphony_fl.learning.prompts.targets import close_reasoning
 from symphony_fl.learning.prompts.task_form import TaskForm
 from symphony_fl.learning.prompts.tool_formats import Call, Signature, Turn, choose_tool_format
 from symphony_fl.learning.report import Meter
-from symphony_fl.learning.rl.batches import TextRows
-from symphony_fl.learning.rl.micro_batches import split_rows
+from symphony_fl.learning.rl.demonstrations import compute_episode_losses
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 
 logger = logging.getLogger(__name__)
@@ -46,6 +42,9 @@ _FAILURES = (
     *("There is no such {name}", "{{'error': 'bad {name}'}}"),
 )
 FAILURE_RATE = 0.25
+_FORMATS = {"date": "%Y-%m-%d", "time": "%H:%M:%S", "date-time": "%Y-%m-%dT%H:%M:%S"}
+_FIRST_DAY = datetime(2020, 1, 1)
+_HOURS = 10 * 365 * 24
 _NOUNS = ("invoice", "room", "parcel", "ticket", "device", "contact", "course", "recipe", "vehicle", "report")
 _VERBS = ("open", "close", "update", "share", "archive", "book", "check", "send")
 
@@ -73,7 +72,7 @@ class WarmStart:
         """Train the adapter in place on the made-up turns, at a rate that decays linearly."""
         for step, batch in enumerate(self._build_batches(gradient.policy.base, gradient.settings.form)):
             gradient.optimizer.rate = self.rate * min((step + 1) / 2, 1 - step / self.steps)
-            gradient.step(_compute_losses(gradient, batch), Meter())
+            gradient.step(compute_episode_losses(gradient, batch), Meter())
             logger.info("warm start: step %d of %d", step + 1, self.steps)
 
     def _build_batches(
@@ -121,7 +120,7 @@ def invent_episode(rng: random.Random, tools: Sequence[Signature]) -> tuple[str,
         for name, schema in schemas.items():
             if name not in tool["parameters"].get("required", ()) and rng.random() < _P_OMIT_OPTIONAL:
                 continue
-            arguments[name] = value = _invent_value(rng, schema)
+            arguments[name] = value = invent_value(rng, schema)
             if len(results) < len(calls):  # the first argument comes from the previous call
                 results.append(rng.choice(_RESULTS).format(name=name, value=value, other=_invent_name(rng)))
             else:
@@ -167,8 +166,19 @@ def _invent_name(rng: random.Random) -> str:
     return name if rng.random() < _P_CAPITALIZED else name.lower()
 
 
-def _invent_value(rng: random.Random, schema: Mapping[str, Any]) -> Any:
+def invent_value(rng: random.Random, schema: Any) -> Any:
     """Return an arbitrary value of a JSON schema."""
+    if not isinstance(schema, Mapping):  # `true`, or the items of a tuple
+        schema = {}
+    if "const" in schema:
+        return schema["const"]
+    if options := schema.get("anyOf") or schema.get("oneOf"):
+        return invent_value(rng, options[0])
+    if schema.get("properties"):
+        return {name: invent_value(rng, one) for name, one in schema["properties"].items()}
+    if schema.get("format") in _FORMATS:
+        moment = _FIRST_DAY + timedelta(hours=rng.randrange(_HOURS))
+        return moment.strftime(_FORMATS[schema["format"]])
     if schema.get("enum"):
         return rng.choice(schema["enum"])
     kind = schema.get("type", "string")
@@ -178,29 +188,9 @@ def _invent_value(rng: random.Random, schema: Mapping[str, Any]) -> Any:
         case "boolean":
             return rng.random() < _P_TRUE
         case "array":
-            return [_invent_value(rng, schema.get("items", {})) for _ in range(rng.choice((1, 2)))]
+            return [invent_value(rng, schema.get("items", {})) for _ in range(rng.choice((1, 2)))]
         case "object":
             return {rng.choice(_NOUNS): _invent_name(rng)}
     if rng.random() < _P_NAME:
         return _invent_name(rng)
     return f"{rng.choice(_WORDS)[:2].upper()}{rng.randrange(1000)}"
-
-
-def _compute_losses(
-    gradient: PolicyGradient, batch: Sequence[tuple[list[int], list[int], list[int]]]
-) -> Iterator[torch.Tensor]:
-    """Yield losses that sum to the mean cross-entropy of the model's own tokens."""
-    base = gradient.policy.base
-    forward = gradient.policy.forward
-    prompts, ids, written = zip(*batch, strict=True)
-    padded = [
-        pad_sequence(list(map(torch.tensor, rows)), True)
-        for rows in (ids, [[1] * len(one) for one in ids], written)
-    ]
-    *parts, written_BT = (
-        one.to(base.device) for one in (*left_padded(prompts, base.tokenizer.pad_token_id), *padded)
-    )
-    rows = TextRows(*parts)
-    for selected in split_rows(forward(train=True), rows.tokens, "train"):
-        logprobs = rows[selected].logprobs(forward(train=True))
-        yield -(logprobs * written_BT[selected, : logprobs.shape[1]]).sum() / written_BT.sum()

@@ -179,24 +179,26 @@ def _choose_label_defaults(plan: PlanContext, rows: Values, targets: int, *, pro
 
 
 def _choose_tool_format(plan: PlanContext, options: Values, thinks: bool) -> Values:
-    """Return the `tasks` values for rows with tools in the model's own format, if it has one that is wanted."""
-    from symphony_fl.learning.prompts.tool_formats import NativeFormat, choose_tool_format
+    """Return the `tasks` values for rows with tools in the format of the model's episodes, unless text is wanted."""
+    from symphony_fl.learning.prompts.tool_formats import choose_tool_format
 
     layout = plan.profile.first.columns.layout
     is_given = "tasks.tool_format" in plan.keys
-    is_wanted = plan.recipe.tasks.tool_format == "native" or not (is_given or plan.recipe.adapter.start)
+    asked = plan.recipe.tasks.tool_format
+    is_wanted = asked != "text" or not (is_given or plan.recipe.adapter.start)
     if not (is_wanted and plan.chat and layout and layout.tools):
         return {}
-    if not isinstance(tool_format := choose_tool_format(plan.model.tokenizer, thinks), NativeFormat):
-        if is_given:
-            raise LocalRecipeError(
-                f"tasks.tool_format=native: the template of {plan.model.name} has no format for tools"
-            )
-        return {}
+    tool_format = choose_tool_format(plan.model.tokenizer, thinks)
+    name = "native" if tool_format.is_native else "short"
+    if is_given and asked != name:
+        has = "its own" if tool_format.is_native else "no"
+        raise LocalRecipeError(
+            f"tasks.tool_format={asked}: the template of {plan.model.name} has {has} format for tools; use {name}"
+        )
     answers = [example.answers[0] for example in plan.profile.sample[:200] if example.answers]
     longest = max((len(tool_format.encode_target(answer) or ()) for answer in answers), default=0)
     limit = plan.given.get("max_new_tokens") or max(options["max_new_tokens"], longest + longest // 4)
-    return {"tool_format": "native", "rows": [options | {"max_new_tokens": limit}]}
+    return {"tool_format": name, "rows": [options | {"max_new_tokens": limit}]}
 
 
 def report_unlabelled(parts: Sequence[PromptAnswer], report: Report) -> None:

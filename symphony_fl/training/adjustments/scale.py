@@ -20,7 +20,7 @@ def scale_learner(facts: Facts, draft: Draft) -> Iterator[Choice]:
     factor = scale.target_factor if facts.is_supervised else scale.rate_factor
     rate = float(f"{learner['learning_rate'] * factor:.2g}")
     if rate != learner["learning_rate"]:
-        reason = f"A model of this size takes {factor:.2g} of the preset's {learner['learning_rate']:g}."
+        reason = f"This model takes {factor:.2g} of the preset's {learner['learning_rate']:g}."
         yield Choice("learner.learning_rate", rate, reason)
     if asked.gossips and asked.exchange.rule.name == "epidemic" and not matches_rate(facts):
         yield Choice(

@@ -49,3 +49,9 @@ exchange:
   values:
     exchange.selection.density: 0.25
   reason: The noise of a sparser exchange slows the learning of calls.
+
+demonstrations:
+  when: Environments and tools, with logged conversations
+  values:
+    learner.supervised: 8
+  reason: A log shows the calls that sampling may never find.

@@ -3,6 +3,7 @@
 import json
 import re
 from dataclasses import replace
+from unittest import mock
 
 import numpy as np
 import pytest
@@ -14,6 +15,7 @@ from symphony_fl.build.learners import grpo_settings, recipe_policy
 from symphony_fl.learning.environments.episode import end_detours
 from symphony_fl.learning.prompts.tool_formats import Turn
 from symphony_fl.learning.report import Meter
+from symphony_fl.learning.rl import sampling
 from symphony_fl.learning.rl.batches import Scored
 from symphony_fl.learning.rl.exploration import sample_with_detours, select_groups
 from symphony_fl.learning.rl.grpo import GRPO
@@ -269,3 +271,15 @@ def test_a_successful_detour_is_trained_on_but_not_reported_as_the_models_reward
     scored, _ = learner.score_rollout(play.tasks[:1], rollout, 0, meter)
     assert scored.advantages.tolist() == [1, -1] and "unlock" in scored.rollout.texts[0]
     assert (meter.report(1).reward, meter.report(1).figures["sampled/explored"]) == (0, 1)
+
+
+def test_episodes_that_outgrow_their_planned_memory_continue_unchanged(play, monkeypatch):
+    scripts = [[call("look", place="long"), *SOLVE], [DONE], SOLVE]
+    whole, _ = play(scripts, "tasks.rows.turn_tokens=30")
+    reserve = mock.Mock(wraps=sampling._reserve_room)
+    monkeypatch.setattr(sampling, "_reserve_room", reserve)
+    monkeypatch.setattr(sampling, "EPISODE_ROOM", 1)
+    paused, rewards = play(scripts, "tasks.rows.turn_tokens=30")
+    assert reserve.call_count > 1
+    assert (paused.texts, rewards) == (whole.texts, [1, 0, 1])
+    torch.testing.assert_close(paused.logprobs, whole.logprobs, atol=2e-4, rtol=0)

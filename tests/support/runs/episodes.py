@@ -105,9 +105,12 @@ def play_scripts(recipe, tasks, scripts, policy=None):
         tokens = torch.tensor([next(streams[row]) for row in rows.tolist()])
         return tokens, logits.log_softmax(dim=1).gather(1, tokens[:, None])[:, 0]
 
-    def replay(forward, episodes, uniforms, _, *rest):
-        play(forward, episodes, torch.arange(len(episodes))[:, None].expand_as(uniforms), choose, *rest)
+    def number_rows(uniforms):
+        return torch.arange(len(uniforms))[:, None].expand(uniforms.shape)
 
-    with mock.patch.object(sampling, "play_episodes", replay):
+    def replay(forward, episodes, rows, _, *rest):
+        play(forward, episodes, rows, choose, *rest)
+
+    with mock.patch.multiple(sampling, play_episodes=replay, to_fixed_point=number_rows):
         options = {"max_new_tokens": recipe.learner.max_new_tokens, "temperature": 1.0, "seed": 0}
         return sampling.generate(policy.forward(train=False), policy.base.tokenizer, prompts, **options)

@@ -1,0 +1,142 @@
+"""The environments and tools that a user's Python files define."""
+
+from __future__ import annotations
+
+import dis
+import inspect
+import sys
+from collections.abc import Callable, Mapping
+from functools import partial
+from itertools import pairwise
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+from symphony_fl.learning.environments.frameworks import (
+    convert_pair,
+    convert_tool_object,
+    is_pair,
+    is_tool_object,
+)
+from symphony_fl.learning.environments.functions import FunctionSchema
+from symphony_fl.learning.environments.tools import Tool, ToolkitError
+from symphony_fl.learning.environments.worker import Worker, get_worker
+from symphony_fl.learning.skills.reward_functions import describe_error
+from symphony_fl.learning.skills.reward_imports import import_source
+
+_importers: dict[str, Worker] = {}  # by module name
+
+
+def import_code(flag: str, entry: str, source: str) -> ModuleType:
+    """Import a file or a module on the worker. A file that an earlier worker imported runs again."""
+    if source.endswith(".py") and not Path(source).expanduser().is_file():
+        raise ToolkitError(f"{flag} {entry}: there is no file {source}")
+    worker = get_worker()
+    load = partial(import_source, source)
+    try:
+        module = worker.run(load, None)
+        if _importers.get(module.__name__, worker) is not worker and source.endswith(".py"):
+            del sys.modules[module.__name__]
+            module = worker.run(load, None)
+    except Exception as error:
+        raise ToolkitError(f"{flag} {entry}: import failed: {describe_error(error, f'{source}:')}") from error
+    _importers[module.__name__] = worker
+    return module
+
+
+def load_factories(entry: str) -> dict[str, Callable[[], Any]]:
+    """Return the factories of `FILE.py:NAME` by their names; a single one has the name ""."""
+    source, _, name = entry.rpartition(":")
+    if not source or not name.isidentifier():
+        raise ToolkitError(f"--env {entry}: must have the form FILE.py:CLASS or MODULE:CLASS")
+    module = import_code("--env", entry, source)
+    value = getattr(module, name, None)
+    factories: dict[str, Any] = dict(value) if isinstance(value, Mapping) else {"": value}
+    if not factories or not all(isinstance(key, str) and callable(one) for key, one in factories.items()):
+        classes = [
+            key for key, one in vars(module).items() if isinstance(one, type) and hasattr(one, "reset")
+        ]
+        raise ToolkitError(
+            f"--env {entry}: {name!r} must be a class, a factory, or a dict of them by name; "
+            f"the classes with a reset method are: {', '.join(classes) or 'none'}"
+        )
+    return factories
+
+
+def load_tools(entry: str, *, finds_objects: bool) -> list[Tool | type]:
+    """Return the tools, and the classes with tools as methods, of a file, a module or `FILE.py:NAME`.
+
+    A file offers its `__all__`, or else its own public functions and, with `finds_objects`, frameworks' tools.
+    """
+    source, _, name = entry.rpartition(":") if ":" in entry else (entry, "", "")
+    module = import_code("--tools", entry, source)
+    if name:
+        value = getattr(module, name, None)
+        if not isinstance(value, list | tuple) or is_pair(value):
+            return [_convert_member(entry, value, name)]
+        members = list(value)
+    elif hasattr(module, "__all__"):
+        members = [getattr(module, key, None) for key in module.__all__]
+    else:
+        members = _list_own_members(module, finds_objects)
+    if not members:
+        raise ToolkitError(f"--tools {entry}: has no public function; name a class or a list as FILE.py:NAME")
+    return [_convert_member(entry, one, getattr(one, "__name__", "")) for one in members]
+
+
+def _list_own_members(module: ModuleType, finds_objects: bool) -> list[Any]:
+    """Return a module's public functions and frameworks' tools, without those that one of the latter wraps."""
+    public = [value for key, value in vars(module).items() if not key.startswith("_")]
+    objects = [one for one in public if finds_objects and not isinstance(one, type) and is_tool_object(one)]
+    wrapped = {id(part) for one in objects for part in (type(one), getattr(one, "func", None))}
+    members = {}
+    for one in public:
+        is_own = getattr(one, "__module__", "") == module.__name__ and id(one) not in wrapped
+        is_function = is_own and inspect.isfunction(inspect.unwrap(one)) and not one.__name__.startswith("_")
+        is_tool_class = is_own and finds_objects and is_tool_object(one)
+        if is_function or is_tool_class or any(one is other for other in objects):
+            members[id(one)] = one
+    return list(members.values())
+
+
+def _convert_member(entry: str, value: Any, name: str) -> Tool | type:
+    """Return a member of a file as a tool, or as a class whose methods are tools."""
+    if is_pair(value):
+        return convert_pair(*value)
+    if isinstance(value, type):
+        return value
+    if is_tool_object(value):
+        return convert_tool_object(value)
+    if isinstance(value, partial):
+        name = name or value.func.__name__
+    if not (callable(value) and name):
+        raise ToolkitError(
+            f"--tools {entry}: {value!r:.40} must be a function, a class, a tool of LangChain or smolagents, "
+            "a pair (schema, function), or a list of them"
+        )
+    return FunctionSchema(name, value).bind(value)
+
+
+def list_methods(kind: type) -> list[str]:
+    """Return the names of a class's public methods, besides those of an environment's contract."""
+    names = [name for name, _ in inspect.getmembers(kind, inspect.isfunction)]
+    return [name for name in names if not name.startswith("_") and name not in ("reset", "get_reward")]
+
+
+def has_cleanup(kind: type) -> bool:
+    """Return whether `close` releases resources. It is a tool if it takes or returns a value, or `open` is one."""
+    methods = list_methods(kind)
+    if "close" not in methods or "open" in methods:
+        return False
+    close = inspect.unwrap(kind.close)  # type: ignore[attr-defined]
+    return len(inspect.signature(close).parameters) == 1 and not _returns_value(close)
+
+
+def _returns_value(function: Callable[..., Any]) -> bool:
+    """Return whether a function has a `return` of anything but None."""
+    for before, step in pairwise(dis.get_instructions(function)):
+        if step.opname == "RETURN_CONST" and step.argval is not None:
+            return True
+        if step.opname == "RETURN_VALUE" and (before.opname, before.argval) != ("LOAD_CONST", None):
+            return True
+    return False
