@@ -154,9 +154,9 @@ class RowsOptions(Options):
         "files or modules whose public functions are tools, file.py:NAME for some, or JSON files of MCP servers",
     )
     episodes: Literal["plain", "auto"] = option(
-        "auto",
-        "auto uses an environment's `done` and `close`, a file's framework tools, logs, `follow_ups`, and rows that "
-        "share a prompt; plain does not, as in 0.4",
+        "plain",
+        "auto, which `symphony train` sets, uses an environment's `done` and `close`, a file's framework tools, logs, "
+        "`follow_ups`, and all rows that share a prompt; plain does not",
     )
     kinds: list[str] = option(
         [],

@@ -85,8 +85,7 @@ def _select_settings(values: dict[str, Any]) -> dict[str, Any]:
     settings = {
         name: {key: values[name][key] for key in keys if key in values[name]} for name, keys in _KEYS.items()
     }
-    earlier = {"episodes": "plain"}  # for exports of 0.4
-    options = [RowsOptions.model_validate(earlier | rows) for rows in values["tasks"]["rows"]]
+    options = [RowsOptions.model_validate(rows) for rows in values["tasks"]["rows"]]
     rows = [
         one.model_dump(include=set(keys)) for one in options if (keys := get_source(one).exported_options)
     ]

@@ -67,6 +67,7 @@ class Environments(Source):
         return bool(options.get("env") or options.get("tools"))
 
     def prepare_options(self, options: Values, earlier: RowsOptions | None) -> Values:
+        options = {"episodes": earlier.episodes if earlier and earlier.has_tools else "auto"} | options
         if options.get("source") or options.get("files"):
             return {"layout": "auto"} | options | self.selector
         if not options.get("env"):
