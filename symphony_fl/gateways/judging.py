@@ -26,11 +26,11 @@ from symphony_fl.learning.feedback.records import Provenance, Record
 from symphony_fl.learning.feedback.store import FILE, FeedbackStore
 from symphony_fl.learning.judges.verdicts import Pair as Compared
 from symphony_fl.learning.skills import get_skill
-from symphony_fl.learning.skills.requested import requested_task
 from symphony_fl.requests.aggregation import Answer
 from symphony_fl.requests.execution import Network
 from symphony_fl.requests.payload import Question, computes_answer
 from symphony_fl.requests.request import Request
+from symphony_fl.requests.tool_skills import preview_task
 from symphony_fl.serving.panel import Panels
 from symphony_fl.storage.folders import closed_folder
 from symphony_fl.storage.private import EdgeError
@@ -148,8 +148,11 @@ class Judging:
 
         `errors` lists the mistakes, one phrase each, and `hallucination` marks a false claim in the answer.
         `judge` is the rater's did:key. The router also gets the reward, unless a verifier has scored the answer.
-        Fail with 404 if the request has no such answer, and with 409 if this rater has already scored it.
+        Fail with 404 if the request has no such answer, and with 409 if this rater has already scored it or the
+        request has tools, which a feedback record cannot hold.
         """
+        if entry.request.chat is not None and entry.request.chat.tools is not None:
+            raise Refused(HTTPStatus.CONFLICT, f"request {entry.id} has tools, so it cannot be rated")
         step, answer = _find_answer(entry, answer_id)
         prompt = prompt_of(entry.request, step)
         contents: list[Content] = [Reward(prompt, answer.text, reward)]
@@ -259,7 +262,7 @@ def asked_of(request: Request, step: StepView) -> str:
 def prompt_of(request: Request, step: StepView) -> str:
     """Return the prompt that the agent answered, in the form it trains on."""
     asked = asked_of(request, step)
-    task = requested_task(get_skill(step.skill), asked)
+    task = preview_task(get_skill(step.skill), asked)
     history = () if request.chat is None or computes_answer(step.skill) else request.chat.history
     turns = [*history, ("user", asked if task is None else task.prompt)]
     return encode_conversation([{"role": role, "content": text} for role, text in turns])

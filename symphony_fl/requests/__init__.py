@@ -2,6 +2,7 @@
 
 orchestrator.py     the whole pipeline: parse, clarify, answer
 request.py          a request and its limits
+tool_use.py         a conversation with a client's tools; tool_skills.py: the skills that can call them
 skill_cards.py      user-facing descriptions of skills
 interpretation.py   parsed clauses, which become a graph of subtasks (task_graph.py)
 readers.py          the choice of an interpreter, and the plug-in interface of request parsers

@@ -11,6 +11,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from symphony_fl.requests.tool_use import ToolCall
+
 LEAST, MOST = 0.25, 0.75
 """Bounds of a vote's weight: no vote counts more than three times another."""
 
@@ -20,12 +22,15 @@ class Completion:
     """A generated text and its length in tokens. `truncated`: the token limit ended it.
 
     `replaced`: a classifier wrote no label, so the text is the most probable one and has no generated tokens.
+    `calls`: for the client to execute. `invalid_call`: the text holds a call that is malformed or not allowed.
     """
 
     text: str
     tokens: int = 0
     truncated: bool = False
     replaced: bool = False
+    calls: tuple[ToolCall, ...] = ()
+    invalid_call: bool = False
 
 
 @dataclass(frozen=True)

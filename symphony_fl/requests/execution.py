@@ -20,6 +20,7 @@ from symphony_fl.requests.task_graph import Step, TaskGraph
 from symphony_fl.society.actions import Awarded, Progress, Watch
 
 TOO_LONG = "the prompt exceeds the model's context; shorten the request or its history"
+BAD_TOOLS = "the model cannot use these tools and messages"
 
 
 class Network(Protocol):

@@ -14,13 +14,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from symphony_fl.learning.skills import get_skill
-from symphony_fl.learning.skills.requested import requested_task
 from symphony_fl.requests.clarification import ClarifyingQuestion, clarified, question_about
 from symphony_fl.requests.execution import Executor, Follow, Network, Solved, StepFailed
 from symphony_fl.requests.interpretation import Clause, Interpreter, graph_of
 from symphony_fl.requests.request import MAX_TEXT, Request, RequestError
 from symphony_fl.requests.routing import SkillRouter
 from symphony_fl.requests.task_graph import Step, TaskGraph
+from symphony_fl.requests.tool_skills import preview_task
 from symphony_fl.storage.text import half_pair
 
 MAX_QUESTIONS = 8  # clarifying questions per request
@@ -145,7 +145,7 @@ class Orchestrator:
 def _verify_answers(solved: Solved) -> list[tuple[bytes, float]]:
     """Return (award digest, reward) for each answer to a step; empty if its skill cannot compute the solution."""
     skill = get_skill(solved.step.skill)
-    task = requested_task(skill, solved.question)
+    task = preview_task(skill, solved.question)
     if task is None or not task.answer:
         return []
     return [(answer.award, skill.verify(task, answer.text)) for answer in solved.answers]

@@ -4,6 +4,9 @@
     answer   = [1, text, confidence]
     reply    = [1, [[text, tokens, truncated], ...], confidence, prompt tokens, source]
 
+With tools, a question ends with a seventh field, "tools", so that agents of release 0.4 reject it instead of answering
+without them. Its reply ends with two more: `[[[[name, arguments], ...], invalid call], ...]` and a problem.
+
 An agent sends the longer `reply` only to a chat request, with a source or with a replaced answer, so agents of
 release 0.2 can read the rest. A text without tokens, after a prompt with tokens, is a replaced answer.
 The encoding is canonical msgpack, inside the signed award and answer of
@@ -16,7 +19,8 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import dataclass, replace
+from typing import Any
 
 from symphony_fl import refusals
 from symphony_fl.identity.canonical import pack, unpack
@@ -30,11 +34,14 @@ from symphony_fl.learning.skills.requested import requested_task
 from symphony_fl.learning.skipped import Unusable
 from symphony_fl.requests.aggregation import Completion
 from symphony_fl.requests.request import MAX_COMPLETIONS, MAX_CONSTRAINTS, MAX_DOCUMENT, MAX_TEXT, Chat
+from symphony_fl.requests.tool_use import MAX_CALLS, ToolCall, ToolUse
 
 logger = logging.getLogger(__name__)
 
 MAX_SOURCE = 300  # characters of a document's name
+MAX_PROBLEM = 300  # characters of the reason for a rejection
 _VERSION = 1
+_WITH_TOOLS = "tools"
 
 
 @dataclass(frozen=True)
@@ -46,6 +53,11 @@ class Question:
     constraints: tuple[str, ...] = ()
     document: str = ""
     chat: Chat | None = None
+
+    @property
+    def tools(self) -> ToolUse | None:
+        """The client's tools and conversation, if it sent any."""
+        return None if self.chat is None else self.chat.tools
 
     def words(self, guidance: Mapping[str, str] | None = None) -> str:
         """Return the text to prompt with: `guidance` and the document quoted as data, then constraints and question.
@@ -59,18 +71,24 @@ class Question:
 
     def to_bytes(self) -> bytes:
         """Serialize the question for `read_question`."""
-        chat = [] if self.chat is None else [json.dumps(asdict(self.chat), ensure_ascii=False)]
+        chat = [] if self.chat is None else [json.dumps(self.chat.to_dict(), ensure_ascii=False)]
+        if self.tools is not None:
+            chat.append(_WITH_TOOLS)
         return pack([_VERSION, self.skill, self.question, list(self.constraints), self.document, *chat])
 
 
 @dataclass(frozen=True)
 class Reply:
-    """An agent's completions of one prompt. There are none if the prompt exceeds the model's context."""
+    """An agent's completions of one prompt.
+
+    There are none if the prompt exceeds the model's context, or if there is a `problem` with a client's tools.
+    """
 
     completions: tuple[Completion, ...]
     confidence: float = 0.0
     prompt_tokens: int = 0
     source: str = ""
+    problem: str = ""
 
     def to_bytes(self, question: Question) -> bytes:
         """Serialize the reply for `read_reply`.
@@ -85,7 +103,10 @@ class Reply:
         ):
             return pack([_VERSION, self.completions[0].text, self.confidence])
         completions = [[one.text, one.tokens, one.truncated] for one in self.completions]
-        return pack([_VERSION, completions, self.confidence, self.prompt_tokens, self.source[:MAX_SOURCE]])
+        fields = [_VERSION, completions, self.confidence, self.prompt_tokens, self.source[:MAX_SOURCE]]
+        if question.tools is not None:
+            fields += [list(map(_write_calls, self.completions)), self.problem[:MAX_PROBLEM]]
+        return pack(fields)
 
 
 def read_question(data: bytes) -> Question:
@@ -97,7 +118,7 @@ def read_question(data: bytes) -> Question:
         WrongVersion or Malformed.
     """
     fields = unpack(data, "question", _VERSION)
-    if len(fields) not in (5, 6) or not isinstance(fields[3], list):
+    if len(fields) not in (5, 6, 7) or not isinstance(fields[3], list):
         raise refusals.Malformed("question: must have five fields, and may have chat options")
     _, skill, question, constraints, document, *options = fields
     texts = [
@@ -114,7 +135,10 @@ def read_question(data: bytes) -> Question:
         chat = Chat.from_dict(json.loads(options[0])) if options else None
     except (TypeError, ValueError, RecursionError) as error:
         raise refusals.Malformed(f"question: {error}") from None
-    return Question(skill, question, tuple(constraints), document, chat)
+    asked = Question(skill, question, tuple(constraints), document, chat)
+    if options[1:] != ([] if asked.tools is None else [_WITH_TOOLS]):
+        raise refusals.Malformed("question: must have a seventh field if it has tools, and only then")
+    return asked
 
 
 def read_reply(data: bytes) -> Reply:
@@ -122,6 +146,8 @@ def read_reply(data: bytes) -> Reply:
     _, *fields = unpack(data, "answer", _VERSION)
     if [type(field) for field in fields] == [str, float]:
         fields = [[[fields[0], 0, False]], fields[1], 0, ""]
+    extension = fields[4:]
+    fields = fields[:4]
     if [type(field) for field in fields] != [list, float, int, str] or not 0 <= fields[1] <= 1:
         raise refusals.Malformed("answer: must be a string and a confidence from 0 to 1")
     rows, confidence, prompt_tokens, source = fields
@@ -135,7 +161,29 @@ def read_reply(data: bytes) -> Reply:
     completions = (
         Completion(text, tokens, cut, prompt_tokens > 0 and not tokens) for text, tokens, cut in rows
     )
-    return Reply(tuple(completions), confidence, prompt_tokens, source)
+    reply = Reply(tuple(completions), confidence, prompt_tokens, source)
+    return _extend_reply(reply, extension) if extension else reply
+
+
+def _write_calls(completion: Completion) -> list[Any]:
+    return [[[call.name, call.arguments] for call in completion.calls], completion.invalid_call]
+
+
+def _extend_reply(reply: Reply, extension: Sequence[Any]) -> Reply:
+    """Add the calls and the problem of a reply to a question with tools. Raises Malformed."""
+    if list(map(type, extension)) != [list, str] or len(extension[1]) > MAX_PROBLEM:
+        raise refusals.Malformed("answer: must end with its tool calls and a short problem")
+    rows, problem = extension
+    completions = []
+    try:
+        for completion, (pairs, is_invalid) in zip(reply.completions, rows, strict=True):
+            if len(pairs) > MAX_CALLS or type(is_invalid) is not bool:
+                raise ValueError("out of range")
+            calls = tuple(ToolCall(name, arguments) for name, arguments in pairs)
+            completions.append(replace(completion, calls=calls, invalid_call=is_invalid))
+    except (TypeError, ValueError):
+        raise refusals.Malformed("answer: a tool call is malformed") from None
+    return replace(reply, completions=tuple(completions), problem=problem)
 
 
 def read_answer(data: bytes) -> tuple[str, float]:

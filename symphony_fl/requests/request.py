@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields
+from dataclasses import asdict, dataclass, fields
 from typing import Any
 
+from symphony_fl.requests.tool_use import ToolUse
 from symphony_fl.storage.text import half_pair
 
 MAX_TEXT = 4_000  # characters of a request
@@ -37,6 +38,7 @@ class Chat:
     n : the number of completions.
     stream : whether the agent reports its text while it generates.
     constrain : whether the agent returns the answer in a completion, as `symphony predict` does, or the completion.
+    tools : a client's tools with the whole conversation, which replaces `history` and the request's text.
 
     Raises
     ------
@@ -53,6 +55,7 @@ class Chat:
     seed: int = 0
     stream: bool = False
     constrain: bool = True
+    tools: ToolUse | None = None
 
     def __post_init__(self) -> None:
         bounds = {
@@ -84,13 +87,22 @@ class Chat:
     def from_dict(cls, values: Any) -> Chat:
         """Rebuild the options from untrusted JSON or MessagePack values. Raises RequestError."""
         try:
-            values = {"constrain": True, **values}  # release 0.3.0 does not send it
+            values = {"constrain": True, "tools": None, **values}  # release 0.3.0 sends neither
             history = tuple((role, text) for role, text in values["history"])
             options = {field.name: values[field.name] for field in fields(cls)}
             options |= {"history": history, "stop": tuple(values["stop"])}
+            if values["tools"] is not None:
+                options["tools"] = ToolUse.from_dict(values["tools"])
         except (TypeError, ValueError, KeyError):
             raise RequestError("chat: an option is missing or malformed") from None
         return cls(**options)
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the values for `from_dict`. Without tools, they are those of release 0.4."""
+        values = asdict(self)
+        if self.tools is None:
+            del values["tools"]
+        return values
 
 
 def _is_text(value: object, shortest: int, longest: int) -> bool:

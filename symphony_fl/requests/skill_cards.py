@@ -14,9 +14,9 @@ from typing import Literal
 
 from symphony_fl import registry
 from symphony_fl.learning.skills import SKILLS, get_skill
-from symphony_fl.learning.skills.requested import requested_task
 from symphony_fl.requests import example_requests
 from symphony_fl.requests.task_graph import Part
+from symphony_fl.requests.tool_skills import preview_task
 
 Takes = Literal["word", "digits", "numbers", "text"]
 """A skill's argument type: a word of letters; digits, joined or separate; two numbers; or the request's text."""
@@ -150,7 +150,7 @@ def question_of(card: SkillCard, values: Sequence[Part]) -> tuple[Part, ...]:
             probe = _fill_form(
                 form, [value if isinstance(value, str) else "91"[n] for n, value in enumerate(order)]
             )
-            if requested_task(skill, "".join(map(str, probe))):
+            if preview_task(skill, "".join(map(str, probe))):
                 return question
     return ()
 

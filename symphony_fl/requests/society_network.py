@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from symphony_fl.learning.skills import get_skill
-from symphony_fl.learning.skills.requested import requested_task
 from symphony_fl.refusals import Refusal
 from symphony_fl.requests.aggregation import Answer
-from symphony_fl.requests.execution import TOO_LONG, StepFailed
-from symphony_fl.requests.payload import Question, read_reply
+from symphony_fl.requests.execution import BAD_TOOLS, TOO_LONG, StepFailed
+from symphony_fl.requests.payload import Question, Reply, read_reply
+from symphony_fl.requests.tool_skills import preview_task
 from symphony_fl.society.actions import Watch
 from symphony_fl.society.beacons.contract import PAYLOAD_LIMIT, Result
 from symphony_fl.society.interface import Society
@@ -40,12 +40,12 @@ class SocietyNetwork:
         """Return up to `answers` answers from different agents within `seconds`, only from the did:key `agent` if set.
 
         `watch` receives awards and progress. An unreadable answer is dropped and gets a reward of 0. Raises StepFailed
-        if the question is too long to send or for the agents' context.
+        if the question is too long to send or for the agents' context, or if they reject its tools.
 
         A question that the skill does not accept, such as a sum of too large numbers, is not sent and gets no answers:
         agents see a question only after the award, and each would decline it.
         """
-        if requested_task(get_skill(question.skill), question.words()) is None:
+        if preview_task(get_skill(question.skill), question.words()) is None:
             return ()
         requirements = Requirements((question.skill,), agent=agent)
         payload = question.to_bytes()
@@ -55,14 +55,15 @@ class SocietyNetwork:
             self._threads, self.society.ask, requirements, payload, seconds, answers, watch
         )
         received = []
-        too_long = False
+        rejection = ""
         for result in results:
             try:
                 reply = read_reply(result.payload)
             except Refusal:
                 reply = None
-            if reply is None or len(reply.completions) != (question.chat.n if question.chat else 1):
-                too_long |= reply is not None and not reply.completions
+            if reply is None or not _fits_question(reply, question):
+                if reply is not None and not reply.completions:
+                    rejection = f"{BAD_TOOLS}: {reply.problem}" if reply.problem else TOO_LONG
                 self.society.reward(result, 0.0)
                 continue
             self._results[result.award] = result
@@ -71,8 +72,8 @@ class SocietyNetwork:
             author = result.provider, reply.confidence, result.adapter, result.award
             details = reply.completions, reply.prompt_tokens, reply.source
             received.append(Answer(reply.completions[0].text, *author, *details))
-        if too_long and not received:
-            raise StepFailed(TOO_LONG)
+        if rejection and not received:
+            raise StepFailed(rejection)
         return received
 
     def reward(self, answer: Answer, value: float) -> None:
@@ -84,3 +85,12 @@ class SocietyNetwork:
             The answer was already rewarded, or has been evicted.
         """
         self.society.reward(self._results.pop(answer.award), value)
+
+
+def _fits_question(reply: Reply, question: Question) -> bool:
+    """Return whether a reply has the requested number of completions, and only calls that the client allows."""
+    if len(reply.completions) != (question.chat.n if question.chat else 1):
+        return False
+    if question.tools is None:
+        return not any(completion.calls for completion in reply.completions)
+    return all(question.tools.permits(completion.calls) for completion in reply.completions)

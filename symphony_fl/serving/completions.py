@@ -8,10 +8,12 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from typing import Protocol, cast
 
 import numpy as np
 
 from symphony_fl.learning.model.adapters import Policy
+from symphony_fl.learning.model.tokenizer import Tokenizer
 from symphony_fl.learning.prompts.context import prompt_tokens
 from symphony_fl.learning.prompts.markers import decode_texts
 from symphony_fl.learning.prompts.prompt import Prompt
@@ -23,8 +25,27 @@ from symphony_fl.requests.aggregation import Completion
 from symphony_fl.requests.payload import Reply
 from symphony_fl.requests.request import MAX_TOKENS, Chat
 from symphony_fl.serving.answer_reader import AnswerReader
+from symphony_fl.serving.known_prompts import KnownPrompts
 
 logger = logging.getLogger(__name__)
+
+
+class TurnReader(Protocol):
+    """A turn whose prompt and completion are handled as tokens, because it may call tools."""
+
+    @property
+    def prompt_ids(self) -> list[int]:
+        """The tokens that the model continues."""
+
+    @property
+    def end_ids(self) -> tuple[int, ...]:
+        """The tokens that end the turn, besides the model's own."""
+
+    def read_draft(self, ids: Sequence[int]) -> str:
+        """Return the text to stream for the tokens so far."""
+
+    def read(self, ids: Sequence[int], *, truncated: bool) -> Completion:
+        """Return the finished turn."""
 
 
 @dataclass(frozen=True)
@@ -37,6 +58,7 @@ class Job:
     deadline : Unix time at which generation is abandoned.
     report : receives the completions so far, if `chat.stream` is set. Each text extends the previous one.
     reader : converts completions to answers. These do not extend a partial text, so nothing is reported.
+    turn : supplies the prompt's tokens and reads the completions, in a conversation with tools.
     """
 
     prompt: Prompt
@@ -45,6 +67,7 @@ class Job:
     deadline: float = math.inf
     report: Callable[[Reply], None] = lambda reply: None
     reader: AnswerReader | None = None
+    turn: TurnReader | None = None
 
 
 def complete_jobs(policy: Policy, jobs: Sequence[Job]) -> list[Reply | None]:
@@ -57,7 +80,8 @@ def complete_jobs(policy: Policy, jobs: Sequence[Job]) -> list[Reply | None]:
     texts = [(job.prompt.text, job.prompt.whole) for job in jobs]
     replies: list[Reply | None] = [None] * len(jobs)
     batches: dict[tuple[int, float, float], list[int]] = defaultdict(list)
-    for index, (job, ids) in enumerate(zip(jobs, prompt_tokens(base.tokenizer, texts), strict=True)):
+    tokenizer = _select_tokenizer(policy, jobs)
+    for index, (job, ids) in enumerate(zip(jobs, prompt_tokens(tokenizer, texts), strict=True)):
         room = MAX_TOKENS if base.context is None else base.context - len(ids)
         limit = min(job.chat.max_tokens or job.limit, MAX_TOKENS // job.chat.n, room)
         if limit < 1:
@@ -75,12 +99,19 @@ def complete_jobs(policy: Policy, jobs: Sequence[Job]) -> list[Reply | None]:
     return replies
 
 
+def _select_tokenizer(policy: Policy, jobs: Sequence[Job]) -> Tokenizer:
+    """Return the model's tokenizer, or one that also knows the tokens of the jobs' turns."""
+    tokenizer = policy.base.tokenizer
+    known = {job.prompt.text: job.turn.prompt_ids for job in jobs if job.turn is not None}
+    return cast(Tokenizer, KnownPrompts(tokenizer, known)) if known else tokenizer
+
+
 def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Reply | None]:
     """Generate up to `limit` tokens for all choices of jobs with equal sampling options, streaming partial texts.
 
     Return one reply per job, or None for a job that passed its deadline.
     """
-    tokenizer = policy.base.tokenizer
+    tokenizer = _select_tokenizer(policy, jobs)
     rows = [(index, choice) for index, job in enumerate(jobs) for choice in range(job.chat.n)]
     drafts = [[""] * job.chat.n for job in jobs]
     late: set[int] = set()
@@ -91,7 +122,7 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
     def observe(row: int, ids: list[int]) -> bool:
         """Stream the text of a batch row's tokens so far, if its job asks for that and the text has grown.
 
-        Return True to stop the row because its job has passed its deadline.
+        Return True to stop the row because its job has passed its deadline, or its turn has ended.
         """
         index, choice = rows[row]
         job = jobs[index]
@@ -101,13 +132,13 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
             and not (job.reader or job.prompt.vote)
             and not reopen_thoughts(job.prompt.text, "")
         ):
-            text = trim_unsettled(decode(ids), job.prompt.stop)
+            text = job.turn.read_draft(ids) if job.turn else trim_unsettled(decode(ids), job.prompt.stop)
             if len(text) > len(drafts[index][choice]):
                 drafts[index][choice] = text
                 job.report(Reply(tuple(map(Completion, drafts[index]))))
         if time.time() > job.deadline:
             late.add(index)
-        return index in late
+        return index in late or _ends_turn(job, ids)
 
     rollout = generate_answers(
         policy.forward(train=False),
@@ -126,7 +157,10 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
     lengths = rollout.prompt_mask.sum(dim=1).tolist()
     for row, ((index, _), ids) in enumerate(zip(rows, rollout.list_completion_ids(), strict=True)):
         job, text, replaced = jobs[index], rollout.texts[row], False
-        truncated = not (ids[-1] in ends or is_stopped(decode(ids), job.prompt.stop))
+        truncated = not (ids[-1] in ends or _ends_turn(job, ids) or is_stopped(decode(ids), job.prompt.stop))
+        if job.turn is not None:
+            completions[index].append(job.turn.read(ids, truncated=truncated))
+            continue
         if job.reader is not None and index not in late:
             prediction = job.reader.read(policy, job.prompt, text, confidences[row])
             text = prediction.answer
@@ -138,6 +172,11 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
         for row, (index, choice) in enumerate(rows)
         if choice == 0
     ]
+
+
+def _ends_turn(job: Job, ids: Sequence[int]) -> bool:
+    """Return whether the last token closes a turn with tools."""
+    return job.turn is not None and ids[-1] in job.turn.end_ids
 
 
 def _derive_seed(seed: int, choice: int) -> int:

@@ -22,6 +22,7 @@ from symphony_fl.requests.payload import Question, Reply, prepare_task
 from symphony_fl.requests.request import Chat
 from symphony_fl.serving.answer_reader import AnswerReader
 from symphony_fl.serving.completions import Job, complete_jobs
+from symphony_fl.serving.tool_calling.answers import prepare_turn, require_calls
 from symphony_fl.society.calibration import calibrated
 
 MAX_BATCH = 16  # questions that are generated together
@@ -36,6 +37,10 @@ class Order:
     question: Question
     deadline: float = math.inf
     report: Callable[[bytes], None] = lambda payload: None
+
+    def report_draft(self, reply: Reply) -> None:
+        """Serialize a partial answer and report it."""
+        self.report(reply.to_bytes(self.question))
 
 
 @dataclass(frozen=True)
@@ -66,34 +71,22 @@ class Responder:
         """
         jobs = []
         details = []
+        payloads: list[bytes | None] = [None] * len(orders)
         for index, order in enumerate(orders):
-            chat = order.question.chat or Chat()
             try:
-                task, guides, source = self._prepare_task(order.question)
-                if task is None:
-                    continue
-                prompt = task_form(self.recipe).prompt(self.policy.base, task, chat.history)
+                prepared, guides, source = self._prepare_job(order.question)
             except (ConversationError, SkillError) as error:
                 logger.warning("declined a request: %s", error)
                 continue
-            reader = AnswerReader(self.recipe, get_skill(task.skill))
-            jobs.append(
-                Job(
-                    replace(
-                        prompt, stop=(*prompt.stop, *chat.stop), vote=prompt.vote if chat.constrain else None
-                    ),
-                    max(self.recipe.learner.max_new_tokens, get_skill(task.skill).max_new_tokens),
-                    chat,
-                    order.deadline,
-                    lambda reply, order=order: order.report(reply.to_bytes(order.question)),  # type: ignore[misc]
-                    reader if chat.constrain and not reader.is_verbatim else None,
-                )
-            )
-            details.append((index, source, guides))
-        payloads: list[bytes | None] = [None] * len(orders)
+            if isinstance(prepared, Reply):
+                payloads[index] = prepared.to_bytes(order.question)
+            elif prepared is not None:
+                jobs.append(replace(prepared, deadline=order.deadline, report=order.report_draft))
+                details.append((index, source, guides))
         for (index, source, guides), job, reply in zip(
             details, jobs, complete_jobs(self.policy, jobs), strict=True
         ):
+            reply = require_calls(self.policy, job, reply)
             if reply is None:
                 continue
             if guides and reply.completions:
@@ -104,6 +97,27 @@ class Responder:
             reply = replace(reply, confidence=confidence, source=source)
             payloads[index] = reply.to_bytes(orders[index].question)
         return payloads
+
+    def _prepare_job(self, asked: Question) -> tuple[Job | Reply | None, Sequence[Record], str]:
+        """Return a question's job, a reply that rejects it or None to decline, and the rest of `_prepare_task`."""
+        if asked.skill not in self.skills:
+            return None, (), ""
+        chat = asked.chat or Chat()
+        form = task_form(self.recipe)
+        skill = get_skill(asked.skill)
+        limit = max(self.recipe.learner.max_new_tokens, skill.max_new_tokens)
+        if chat.tools is not None:
+            return prepare_turn(self.policy, form, skill, chat, limit), (), ""
+        task, guides, source = self._prepare_task(asked)
+        if task is None:
+            return None, (), ""
+        prompt = form.prompt(self.policy.base, task, chat.history)
+        prompt = replace(
+            prompt, stop=(*prompt.stop, *chat.stop), vote=prompt.vote if chat.constrain else None
+        )
+        reader = AnswerReader(self.recipe, skill)
+        is_read = chat.constrain and not reader.is_verbatim
+        return Job(prompt, limit, chat, reader=reader if is_read else None), guides, source
 
     def _get_own_skill(self, asked: Question) -> PromptAnswer | None:
         """Return the question's skill with this agent's data; None unless it is on offer and has a source."""

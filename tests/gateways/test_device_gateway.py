@@ -79,6 +79,11 @@ def converse(url, token):
         )
         texts = [chunk.choices[0].delta.content for chunk in chunks if chunk.choices[0].delta.content]
         assert len(texts) > 1
+        tools = [{"type": "function", "function": {"name": "get_time"}}]
+        response = client.chat.completions.create(
+            model="agent-2", messages=messages[-1:], tools=tools, tool_choice="required", max_tokens=4
+        )
+        assert [call.function.name for call in response.choices[0].message.tool_calls] == ["get_time"]
     chat = ChatOpenAI(base_url=f"{url}/v1", api_key=token, model="talk", max_tokens=24, stream_usage=True)
     first, *rest = chat.stream(turns)
     reply = sum(rest, first)

@@ -25,9 +25,10 @@ from symphony_fl.gateways.routes.chat_response import (
     stream_completion,
 )
 from symphony_fl.gateways.routes.chat_schema import MODEL, ChatMessage, ChatRequest, Model, ModelList
+from symphony_fl.gateways.routes.chat_tools import NO_TOOLS, build_tool_request
 from symphony_fl.requests.orchestrator import MAX_QUESTIONS, Orchestrator
 from symphony_fl.requests.payload import computes_answer
-from symphony_fl.requests.request import MAX_SECONDS, MAX_TEXT, Request, RequestError
+from symphony_fl.requests.request import MAX_SECONDS, MAX_TEXT, Chat, Request, RequestError
 
 READ_BACK = 4 * MAX_TEXT  # characters of a conversation that may clarify a request
 TURNS = ("user", "assistant")
@@ -58,10 +59,12 @@ def model(name: str, caller: Requester, gateway: Gateway) -> Model:
 async def complete(
     chat: ChatRequest, caller: Requester, gateway: Gateway
 ) -> dict[str, Any] | StreamingResponse:
-    """Answer the last user message."""
-    if chat.messages[-1].role != "user" or not chat.messages[-1].text.strip():
+    """Answer the last user message, or continue after the results of tool calls."""
+    last = chat.messages[-1]
+    if last.role != "tool" and (last.role != "user" or not last.text.strip()):
         raise Refused(
-            HTTPStatus.CONFLICT, "messages: the last message must have the role 'user' and must not be empty"
+            HTTPStatus.CONFLICT,
+            "messages: the last message must have the role 'user' and must not be empty, or be a tool's result",
         )
     name = chat.model or MODEL
     warnings = chat.list_warnings()
@@ -72,15 +75,10 @@ async def complete(
     skill, agent = target
     desk = gateway.desk
     drafts = Drafts()
-    start, replies = await desk.read(
-        caller.did, partial(_find_request, chat.messages, skill, desk.orchestrator)
-    )
-    history = chat.messages[:start] + [
-        message for message in chat.messages[start:] if message.role not in TURNS
-    ]
-    is_unused = all(map(computes_answer, [skill] if skill else gateway.run.skills))
-    options = chat.build_chat([] if is_unused else history)
-    request = Request(chat.messages[start].text, seconds=MAX_SECONDS, skill=skill, agent=agent, chat=options)
+    request, replies = await desk.read(caller.did, partial(_build_request, chat, skill, agent, gateway))
+    options = request.chat or Chat()
+    if chat.tools and options.tools is None:
+        warnings.append(f"'tools' was ignored: {NO_TOOLS}; name such a skill as the model")
     entry = await desk.take(caller.did, request, replies, drafts)
     head = {"id": f"chatcmpl-{entry.id}", "created": int(entry.created), "model": name}
     head |= {"warnings": warnings} if warnings else {}
@@ -93,6 +91,20 @@ async def complete(
     include_usage = bool(chat.stream_options and chat.stream_options.include_usage)
     events = stream_completion(head, first, drafts, ended, options.n, include_usage)
     return StreamingResponse(events, media_type="text/event-stream")
+
+
+def _build_request(chat: ChatRequest, skill: str, agent: str, gateway: Parts) -> tuple[Request, list[str]]:
+    """Return the request to the agents, and the user's replies to clarifying questions."""
+    if (request := build_tool_request(chat, skill, agent, gateway)) is not None:
+        return request, []
+    start, replies = _find_request(chat.messages, skill, gateway.desk.orchestrator)
+    history = chat.messages[:start] + [
+        message for message in chat.messages[start:] if message.role not in TURNS
+    ]
+    is_unused = all(map(computes_answer, [skill] if skill else gateway.run.skills))
+    options = chat.build_chat([] if is_unused else history)
+    request = Request(chat.messages[start].text, seconds=MAX_SECONDS, skill=skill, agent=agent, chat=options)
+    return request, replies
 
 
 def _parse_model(name: str, gateway: Parts) -> tuple[str, str] | None:

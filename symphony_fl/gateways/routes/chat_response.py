@@ -4,25 +4,36 @@ from __future__ import annotations
 
 import asyncio
 import json
+import secrets
 from collections.abc import AsyncIterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, field
 from http import HTTPStatus
 from typing import Any
 
 from symphony_fl.gateways.problems import Refused, build_problem
 from symphony_fl.gateways.store import FAILED, Entry
 from symphony_fl.gateways.views import view_of
-from symphony_fl.requests.execution import TOO_LONG, Draft, Event
+from symphony_fl.requests.aggregation import Completion
+from symphony_fl.requests.execution import BAD_TOOLS, TOO_LONG, Draft, Event
+from symphony_fl.requests.tool_use import ToolUse
+
+CALL_ID_BYTES = 12
+INVALID_CALL = "the model wrote a malformed call or named a tool that is not on offer; it is returned as text"
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """The text and finish reason of each choice, the token counts, the quoted documents and the replaced answers."""
+    """The text and finish reason of each choice, the token counts, the quoted documents and the replaced answers.
+
+    `calls` holds the `tool_calls` of each choice that has any, by its index.
+    """
 
     choices: Sequence[tuple[str, str]]
     usage: Mapping[str, int]
     sources: Sequence[str]
     replaced: int = 0
+    calls: Mapping[int, list[dict[str, Any]]] = field(default_factory=dict)
+    warnings: Sequence[str] = ()
 
 
 class Drafts:
@@ -58,7 +69,7 @@ def format_question(text: str, choices: Sequence[str]) -> str:
 def read_outcome(entry: Entry, n: int) -> Outcome:
     """Convert an ended request, or its clarifying question, into `n` choices with token usage and sources.
 
-    If it failed without any answer, fail with 400 for an overlong prompt, or else with 503.
+    If it failed without any answer, fail with 400 for an overlong prompt or unusable tools, or else with 503.
     """
     view = view_of(entry)
     answers = [one for step in view.steps for one in step.answers]
@@ -68,7 +79,8 @@ def read_outcome(entry: Entry, n: int) -> Outcome:
         else format_question(view.question.text, view.question.choices)
     )
     if entry.state == FAILED and not answers:
-        raise Refused(HTTPStatus.BAD_REQUEST if TOO_LONG in text else HTTPStatus.SERVICE_UNAVAILABLE, text)
+        is_rejected = TOO_LONG in text or BAD_TOOLS in text
+        raise Refused(HTTPStatus.BAD_REQUEST if is_rejected else HTTPStatus.SERVICE_UNAVAILABLE, text)
     needed = {index for step in view.steps for index in step.needs}
     elected = {step.elected for index, step in enumerate(view.steps) if index not in needed}
     results = [one for one in answers if one.id in elected and one.completions]
@@ -85,9 +97,58 @@ def read_outcome(entry: Entry, n: int) -> Outcome:
     read = sum(one.prompt_tokens for one in answers)
     written = sum(part.tokens for one in answers for part in one.completions)
     usage = {"prompt_tokens": read, "completion_tokens": written, "total_tokens": read + written}
+    chat = entry.request.chat
+    if chat is not None and chat.tools is not None:
+        if not results:
+            raise Refused(
+                HTTPStatus.SERVICE_UNAVAILABLE, "no agent wrote a valid turn; send the request again"
+            )
+        return _read_turns(results[0].completions, chat.tools, usage)
     return Outcome(
         choices, usage, [one.source for one in results if one.source], sum(one.replaced for one in results)
     )
+
+
+def _read_turns(completions: Sequence[Completion], use: ToolUse, usage: Mapping[str, int]) -> Outcome:
+    """Return the outcome of a request with tools. Fail with 400 if the model did not write a required call."""
+    choices = []
+    calls = {}
+    for index, completion in enumerate(completions):
+        if completion.calls:
+            reason = "tool_calls"
+            calls[index] = [
+                {
+                    "id": f"call_{secrets.token_hex(CALL_ID_BYTES)}",
+                    "type": "function",
+                    "function": asdict(call),
+                }
+                for call in completion.calls
+            ]
+        elif completion.truncated:
+            reason = "length"
+        elif use.choice == "required":
+            raise Refused(
+                HTTPStatus.BAD_REQUEST,
+                f"tool_choice: the model wrote no valid call, but {completion.text[:200]!r}",
+            )
+        else:
+            reason = "stop"
+        choices.append((completion.text, reason))
+    warnings = [INVALID_CALL] if any(completion.invalid_call for completion in completions) else []
+    return Outcome(choices, usage, (), calls=calls, warnings=warnings)
+
+
+def _build_message(text: str, calls: list[dict[str, Any]] | None) -> dict[str, Any]:
+    """Return the assistant's message of a choice."""
+    message = {"role": "assistant", "content": text, "refusal": None}
+    return {**message, "content": text or None, "tool_calls": calls} if calls else message
+
+
+def _add_warnings(head: Mapping[str, Any], outcome: Outcome) -> Mapping[str, Any]:
+    """Return the fields of `head`, with the outcome's warnings after its own."""
+    if not outcome.warnings:
+        return head
+    return {**head, "warnings": [*head.get("warnings", ()), *outcome.warnings]}
 
 
 def build_completion(head: Mapping[str, Any], outcome: Outcome) -> dict[str, Any]:
@@ -95,7 +156,7 @@ def build_completion(head: Mapping[str, Any], outcome: Outcome) -> dict[str, Any
     choices = [
         {
             "index": index,
-            "message": {"role": "assistant", "content": text, "refusal": None},
+            "message": _build_message(text, outcome.calls.get(index)),
             "finish_reason": reason,
             "logprobs": None,
         }
@@ -108,7 +169,7 @@ def build_completion(head: Mapping[str, Any], outcome: Outcome) -> dict[str, Any
         "sources": outcome.sources,
         "replaced": outcome.replaced,
     }
-    return {**head, **body}
+    return {**_add_warnings(head, outcome), **body}
 
 
 async def stream_completion(
@@ -130,7 +191,7 @@ async def stream_completion(
         """Return a completion chunk as a server-sent event, with `fields` as further top-level keys."""
         return _encode_event({**head, "object": "chat.completion.chunk", "choices": choices, **fields})
 
-    def encode_delta(index: int, delta: dict[str, str], reason: str | None = None, **fields: object) -> str:
+    def encode_delta(index: int, delta: dict[str, Any], reason: str | None = None, **fields: object) -> str:
         """Return the event that adds `delta` to the choice `index`. `reason` is its finish reason, once it ends."""
         return encode([{"index": index, "delta": delta, "finish_reason": reason}], **fields)
 
@@ -153,9 +214,12 @@ async def stream_completion(
     except Refused as error:
         yield _encode_event(build_problem(error.status, str(error)).model_dump(include={"error"}))
         return
+    head = _add_warnings(head, outcome)
     for index, (text, reason) in enumerate(outcome.choices):
         if rest := text.removeprefix(sent[index]):
             yield encode_delta(index, {"content": rest})
+        for position, call in enumerate(outcome.calls.get(index, ())):
+            yield encode_delta(index, {"tool_calls": [{"index": position, **call}]})
         yield encode_delta(index, {}, reason, sources=outcome.sources, replaced=outcome.replaced)
     if include_usage:
         yield encode([], usage=outcome.usage)

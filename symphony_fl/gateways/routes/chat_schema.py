@@ -9,14 +9,18 @@ from typing import Annotated, Any, Literal
 from pydantic import BaseModel, ConfigDict, Field, StrictBool
 
 from symphony_fl.requests.request import MAX_COMPLETIONS, MAX_STOP, MAX_STOPS, Chat
+from symphony_fl.requests.tool_use import MAX_CALLS, MAX_TOOLS, NAME_PATTERN
 
 MODEL = "symphony"
 MAX_WARNINGS = 8
+MAX_CALL_ID = 200  # characters
 MAX_SEED = 9 * 10**18  # fits int64, and stays exact when FastAPI publishes it as a float
 _NO_EFFECT = {"user", "metadata", "safety_identifier", "prompt_cache_key"}  # they only label a request
 
 StopText = Annotated[str, Field(min_length=1, max_length=MAX_STOP)]
 TokenLimit = Annotated[int, Field(ge=1, le=1 << 31)]
+ToolName = Annotated[str, Field(pattern=NAME_PATTERN)]
+CallId = Annotated[str, Field(min_length=1, max_length=MAX_CALL_ID)]
 
 
 class TextPart(BaseModel):
@@ -26,11 +30,52 @@ class TextPart(BaseModel):
     text: str
 
 
+class Tool(BaseModel):
+    """A tool that the client executes. `function` has its `name`, `description` and `parameters`, a JSON Schema."""
+
+    type: Literal["function"]
+    function: dict[str, Any]
+
+    @property
+    def signature(self) -> dict[str, Any]:
+        """The fields that the model sees, in the client's order."""
+        return {key: value for key, value in self.function.items() if key != "strict" and value is not None}
+
+
+class FunctionName(BaseModel):
+    """The name of a tool."""
+
+    name: ToolName
+
+
+class NamedChoice(BaseModel):
+    """The tool that the model must call."""
+
+    type: Literal["function"]
+    function: FunctionName
+
+
+class FunctionCall(FunctionName):
+    """A tool's name, and its arguments as the text of a JSON object."""
+
+    arguments: str
+
+
+class MessageCall(BaseModel):
+    """A call in an earlier message of the assistant."""
+
+    id: CallId
+    type: Literal["function"] = "function"
+    function: FunctionCall
+
+
 class ChatMessage(BaseModel):
     """A chat message in the OpenAI format."""
 
-    role: Literal["system", "developer", "user", "assistant"]
+    role: Literal["system", "developer", "user", "assistant", "tool"]
     content: str | list[TextPart] | None = None
+    tool_calls: Annotated[list[MessageCall], Field(max_length=MAX_CALLS)] | None = None
+    tool_call_id: CallId | None = None
 
     @property
     def text(self) -> str:
@@ -50,6 +95,7 @@ class ChatRequest(BaseModel):
 
     `model` is `symphony`, a skill, `agent-N` or `SKILL@agent-N`. Unsupported options are listed in `warnings`.
     With `constrain` false, the whole completion is returned instead of a classifier's label or a reward run's result.
+    The client executes the calls of its `tools`, and sends each result as a message with the role `tool`.
     """
 
     model_config = ConfigDict(extra="allow")
@@ -66,6 +112,15 @@ class ChatRequest(BaseModel):
     n: Annotated[int, Field(ge=1, le=MAX_COMPLETIONS)] | None = None
     seed: Annotated[int, Field(ge=-MAX_SEED, le=MAX_SEED)] | None = None
     constrain: StrictBool | None = True
+    tools: Annotated[list[Tool], Field(max_length=MAX_TOOLS)] | None = None
+    tool_choice: Literal["auto", "none", "required"] | NamedChoice | None = None
+    parallel_tool_calls: StrictBool | None = None
+
+    @property
+    def depends_on_tools(self) -> bool:
+        """Whether the request requires a call, or its messages hold calls or results."""
+        has_calls = any(message.tool_calls or message.role == "tool" for message in self.messages)
+        return has_calls or self.tool_choice not in (None, "auto", "none")
 
     def build_chat(self, history: Sequence[ChatMessage]) -> Chat:
         """Return the decoding options and earlier messages for the agents, with a random seed if none was given.
@@ -89,6 +144,8 @@ class ChatRequest(BaseModel):
         """Return a warning for each unsupported option that would change the answer, up to `MAX_WARNINGS`."""
         extra: dict[str, Any] = self.model_extra or {}
         names = [name for name, value in extra.items() if value and name not in _NO_EFFECT]
+        if any(tool.function.get("strict") for tool in self.tools or ()):
+            names.insert(0, "strict")
         return [f"{name[:40]!r} is not supported and was ignored" for name in names[:MAX_WARNINGS]]
 
 
