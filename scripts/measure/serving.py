@@ -36,6 +36,7 @@ from symphony_fl.storage.versions import read_result
 from tests.support.namespaces import create_namespace, loopback_only
 
 ROWS, OLLAMA_ROWS, MIN_TOKENS = 100, 50, 20
+OLLAMA_ADDRESS = "127.0.0.1:11434"  # within the namespace
 
 
 def read_rows(file: Path) -> list[dict[str, Any]]:
@@ -104,10 +105,10 @@ def complete_logged(run: Path, texts: list[str]) -> list[str]:
 
 @contextmanager
 def serve_ollama(program: str, modelfile: Path, home: Path) -> Iterator[Callable[..., dict[str, Any]]]:
-    """Import a Modelfile into a new Ollama server, and yield a function that posts to its `/api/generate`."""
+    """Import a Modelfile as `trial` into a new Ollama server, and yield a function that posts to `/api/generate`."""
     if create_namespace() is None:
         raise RuntimeError("cannot create a network namespace for Ollama; run as root on Linux")
-    address = "127.0.0.1:11434"
+    address = OLLAMA_ADDRESS
     environment = {"PATH": os.defpath, "OLLAMA_HOST": address, "OLLAMA_NO_CLOUD": "1", "HOME": str(home)}
     with (
         loopback_only(),

@@ -14,6 +14,7 @@ from symphony_fl.data.turns import THINK_START
 from symphony_fl.learning.model.model_metadata import is_stored_in_4bit
 from symphony_fl.learning.model.text_model import load_text_model
 from symphony_fl.learning.prompts.markers import find_special_markers, list_reasoning_tags
+from symphony_fl.learning.prompts.tool_formats import ToolFormat
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import After, ChatSkill, ComputingSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
@@ -161,6 +162,8 @@ def describe_skill(recipe: Recipe, name: str) -> dict[str, Any]:
     skill = get_skill(name)
     if isinstance(skill, PromptAnswer) and skill.reads_source:  # its prompts are private
         task: Task | None = Task(name, _PLACEHOLDER, "")
+    elif isinstance(skill, PromptAnswer) and skill.runs_tools:  # its own `request` loads the tools
+        task = PromptAnswer.request(skill, _PLACEHOLDER)
     else:
         task = requested_task(skill, _PLACEHOLDER) if isinstance(skill, TextSkill) else None
     task = task or skill.generate(np.random.default_rng(0))
@@ -172,6 +175,8 @@ def describe_skill(recipe: Recipe, name: str) -> dict[str, Any]:
         messages = skill.chat(task)
         systems = [recipe.tasks.system, *(one["content"] for one in messages if one["role"] == "system")]
         form["system"] = "\n\n".join(dict.fromkeys(filter(None, systems)))
+        if recipe.tasks.tool_format == "short":
+            form["system"] = _shorten_tools(recipe, form["system"])
         text = messages[-1]["content"]
         stops = skill.chat_stop if isinstance(skill, PromptAnswer) else ()
         template = load_text_model(recipe.model.name, recipe.model.revision).tokenizer.chat_template
@@ -185,6 +190,17 @@ def describe_skill(recipe: Recipe, name: str) -> dict[str, Any]:
     if marks := [(stop.mark, stop.end) for stop in stops if isinstance(stop, After)]:
         form["stop_after"] = marks
     return form
+
+
+def _shorten_tools(recipe: Recipe, system: str) -> str:
+    """Return a system text with the tools that all rows share in the short format."""
+    text, tools = split_tools(system)
+    if not tools:
+        return system
+    tokenizer = load_text_model(recipe.model.name, recipe.model.revision).tokenizer
+    first = {"role": "system" if text else "user", "content": text}
+    messages, _ = ToolFormat(tokenizer, recipe.tasks.thinking).offer_tools([first], tools)
+    return str(messages[0]["content"])
 
 
 def _has_system_role(recipe: Recipe) -> bool:

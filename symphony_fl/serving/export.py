@@ -27,6 +27,7 @@ from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent
 from symphony_fl.serving.merge import save_merged
 from symphony_fl.serving.modelfile import build_modelfile
 from symphony_fl.serving.ollama_route import describe_route, write_modelfiles
+from symphony_fl.serving.tool_export import describe_tool_serving, list_tool_notes
 from symphony_fl.storage.best_adapter import LAST_ADAPTER, read_best_adapter
 from symphony_fl.storage.checkpoints import read_committed_adapter
 from symphony_fl.storage.folders import home_folder
@@ -148,10 +149,6 @@ def _write_export(
     """
     if folder.exists():
         raise RecipeError(f"--to {folder}: already exists; choose a new directory")
-    if form.ollama and "env" in list_load_arguments(recipe):
-        raise RecipeError(
-            "--ollama: Ollama cannot run this model's tools; use --merge, and serve it with sf.load"
-        )
     modelfile = build_modelfile(recipe, form.skill, form.report) if form.ollama else ""
     staging = folder.with_name(f".{folder.name}.new")
     shutil.rmtree(staging, ignore_errors=True)  # of an export that was killed
@@ -174,6 +171,8 @@ def _write_export(
     finally:
         shutil.rmtree(staging, ignore_errors=True)
     for line in describe_route(folder) if modelfile else ():
+        form.report(line)
+    for line in list_tool_notes(recipe, folder) if form.merge and not modelfile else ():
         form.report(line)
     return folder
 
@@ -201,7 +200,7 @@ library_name: {"transformers" if merged else "peft"}
 
 {origin}
 {_describe_guarantee(recipe)}
-{_describe_usage(recipe, base, merged=merged)}"""
+{_describe_usage(recipe, base, merged=merged)}{describe_tool_serving(recipe) if merged else ""}"""
 
 
 def _describe_guarantee(recipe: Recipe) -> str:

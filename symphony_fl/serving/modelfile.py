@@ -6,19 +6,21 @@ written as Go string literals, so that none of it is read as template code.
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Callable
 
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
+from symphony_fl.data.tool_calls import split_tools
 from symphony_fl.learning.model.text_model import load_text_model
 from symphony_fl.learning.prompts.targets import close_reasoning
 from symphony_fl.serving.card_code import describe_skill
 from symphony_fl.serving.input_rows import list_input_columns
+from symphony_fl.serving.ollama_tools import ToolTemplate, quote_text, translate_tools
 from symphony_fl.serving.portable import adds_bos
 from symphony_fl.serving.replies import select_skill
+from symphony_fl.serving.tool_export import has_native_tools, has_tools
 
 _SLOT = "\ue000"  # a private-use character that stands for a message
 _TAG = re.compile(r"<[^<>\s]+>|\[/?[A-Z_]+\]")
@@ -34,12 +36,21 @@ def build_modelfile(recipe: Recipe, skill_name: str, report: Callable[[str], Non
     form = describe_skill(recipe, skill_name or (skill.name if skill else recipe.tasks.skills[0]))
     if skill is None:
         form |= {"before": "", "after": ""}
-    before = _quote(form["before"])
-    after = _quote(form["after"])
+    before = quote_text(form["before"])
+    after = quote_text(form["after"])
     system = form.get("system", "")
     stops = list(form["stop"])
+    runs_tools = getattr(skill, "runs_tools", False)
+    tools = _translate_tools(recipe, split_tools(system)[0])
+    if tools is not None:
+        system = split_tools(system)[0]  # clients send the tools
+    elif runs_tools:
+        raise RecipeError(f"--ollama: {_explain_tools(recipe)}")
+    elif has_tools(recipe):
+        report(f"warning: {_explain_tools(recipe)}, or train with tasks.tool_format=text")
     if recipe.tasks.prompt == "chat":
-        template, end = _build_chat_template(recipe, system, before, after, "skips_reasoning" in form)
+        skips_reasoning = "skips_reasoning" in form or (runs_tools and not recipe.tasks.thinking)
+        template, end = _build_chat_template(recipe, system, before, after, skips_reasoning, tools)
         stops += [end] if end else []
     else:
         template = f"{before}{{{{ .Prompt }}}}{after}"
@@ -58,18 +69,33 @@ def build_modelfile(recipe: Recipe, skill_name: str, report: Callable[[str], Non
             "warning: this model leaves out joins, which Ollama cannot add; serve it with sf.load, or train with "
             "tasks.rows.grammar=templates"
         )
-    if recipe.tasks.tool_format == "native":
-        report(
-            "warning: the Modelfile cannot show tools in this model's own format; train with tasks.tool_format=text"
-        )
     if len(list_input_columns(skill)) > 1 or getattr(skill, "reads_source", False):
         report("note: the run's prompts have several parts; the model card shows the text to send")
     settings = {"temperature": 0, "repeat_penalty": 1, "num_predict": recipe.learner.max_new_tokens}
     return "\n".join([*lines, *(f"PARAMETER {name} {value}" for name, value in settings.items()), ""])
 
 
+def _translate_tools(recipe: Recipe, system: str) -> ToolTemplate | None:
+    """Return the template's parts for tools; None unless the run has tools in a format that Ollama reads."""
+    if not has_native_tools(recipe):
+        return None
+    model = load_text_model(recipe.model.name, recipe.model.revision)
+    bos = model.tokenizer.bos_token if adds_bos(recipe) else ""
+    return translate_tools(model, task_form(recipe), system, bos)
+
+
+def _explain_tools(recipe: Recipe) -> str:
+    """Return why Ollama cannot serve a run's tools, and what can."""
+    if has_native_tools(recipe):
+        return (
+            "the Modelfile cannot show tools in this model's own format, which is not JSON between tags; "
+            "use --merge with llama.cpp's server"
+        )
+    return "Ollama cannot read calls in Symphony-FL's short format; serve the run with `symphony gateway`"
+
+
 def _build_chat_template(
-    recipe: Recipe, system: str, before: str, after: str, skips_reasoning: bool
+    recipe: Recipe, system: str, before: str, after: str, skips_reasoning: bool, tools: ToolTemplate | None
 ) -> tuple[str, str]:
     """Return the Go template, and the tag that ends a reply. `before` and `after` surround a user's text.
 
@@ -99,23 +125,23 @@ def _build_chat_template(
         opening = system_start + system + system_end
     if skips_reasoning:
         reply_start = close_reasoning(reply_start)
+    header = (
+        f"{{{{ if .System }}}}{quote_text(system_start)}{{{{ .System }}}}{quote_text(system_end)}"
+        f"{{{{ else }}}}{quote_text(opening)}{{{{ end }}}}"
+    )
     template = (
-        f"{{{{ if .System }}}}{_quote(system_start)}{{{{ .System }}}}{_quote(system_end)}"
-        f"{{{{ else }}}}{_quote(opening)}{{{{ end }}}}\n"
+        f"{header}\n"
         "{{- range $i, $_ := .Messages }}{{ $last := eq (len (slice $.Messages $i)) 1 }}\n"
         f'{{{{- if eq .Role "user" }}}}{before}{{{{ .Content }}}}{after}\n'
-        f"{{{{- if $last }}}}{_quote(reply_start)}{{{{ else }}}}{_quote(user_end)}{{{{ end }}}}\n"
+        f"{{{{- if $last }}}}{quote_text(reply_start)}{{{{ else }}}}{quote_text(user_end)}{{{{ end }}}}\n"
         f'{{{{- else if eq .Role "assistant" }}}}{{{{ .Content }}}}'
-        f"{{{{ if not $last }}}}{_quote(reply_end)}{{{{ end }}}}\n"
+        f"{{{{ if not $last }}}}{quote_text(reply_end)}{{{{ end }}}}\n"
         "{{- end }}{{ end }}"
     )
+    if tools is not None:
+        template = tools.assemble(header, f"{before}{{{{ .Content }}}}{after}{quote_text(reply_start)}")
     end = _TAG.match(reply_end.lstrip())
     return template, end[0] if end else ""
-
-
-def _quote(text: str) -> str:
-    """Return a Go template action that prints the text literally; empty for an empty text."""
-    return f"{{{{ {json.dumps(text, ensure_ascii=False)} }}}}" if text else ""
 
 
 def _fits_quotes(text: str) -> bool:

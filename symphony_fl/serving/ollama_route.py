@@ -30,14 +30,21 @@ def write_modelfiles(folder: Path, modelfile: str) -> None:
     (folder / GGUF_MODELFILE).write_text(modelfile.replace("FROM .", f"FROM ./{GGUF}", 1), encoding="utf-8")
 
 
+def format_conversion(folder: Path) -> str:
+    """Return the command that converts the merged model in `folder` to GGUF."""
+    return (
+        f"python llama.cpp/convert_hf_to_gguf.py {quote_path(folder)} --outtype f16 "
+        f"--outfile {quote_path(folder / GGUF)}"
+    )
+
+
 def describe_route(folder: Path) -> list[str]:
     """Return notes with the commands that import the merged model in `folder` into Ollama."""
     config = json.loads((folder / "config.json").read_bytes())
     architecture = config["architectures"][0]
     scaling = config.get("rope_scaling") or {}
     gguf = [
-        f"python llama.cpp/convert_hf_to_gguf.py {quote_path(folder)} --outtype f16 "
-        f"--outfile {quote_path(folder / GGUF)}",
+        format_conversion(folder),
         f"ollama create NAME -f {quote_path(folder / GGUF_MODELFILE)}",
     ]
     if scaling.get("type", "default") not in _CONVERTED.get(architecture, ()):

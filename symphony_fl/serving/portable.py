@@ -23,6 +23,7 @@ _STALE_KEYS = ("quantization_config", "auto_map", "torch_dtype", "_name_or_path"
 _GLOBAL_KEYS = {"head_dim": "global_head_dim", "num_key_value_heads": "num_global_key_value_heads"}
 # Models with RoPE settings per layer type that Transformers 4 knows.
 _LAYERED_ROPE = ("gemma3_text", "gemma3n_text", "olmo3")
+_GRANITE_LAYERS = {"full_attention": "attention", "linear_attention": "mamba"}
 
 
 def adds_bos(recipe: Recipe) -> bool:
@@ -80,6 +81,8 @@ def add_legacy_config(recipe: Recipe, folder: Path) -> None:
     if config["model_type"].startswith("gemma4"):
         for layer in (text.get("per_layer_config") or {}).values():  # the layers with global attention
             text |= {_GLOBAL_KEYS[key]: value for key, value in layer.items() if key in _GLOBAL_KEYS}
+    if config["model_type"] == "granitemoehybrid":  # llama.cpp reads any other name as a Mamba layer
+        text["layer_types"] = [_GRANITE_LAYERS.get(kind, kind) for kind in text["layer_types"]]
     if "num_local_experts" in text:
         text.setdefault("num_experts", text["num_local_experts"])
     file.write_text(json.dumps(config, indent=2, sort_keys=True), encoding="utf-8")
