@@ -31,11 +31,11 @@ from torch.nn.functional import embedding, linear, scaled_dot_product_attention,
 
 from symphony_fl.learning.model.heap import checkpoint_layer, trim_heap
 from symphony_fl.learning.model.key_values import ForkingKeyValues, KeyValues
+from symphony_fl.learning.model.memory_budget import QUERY_BLOCK
 from symphony_fl.learning.model.packed_linear import apply_linear
 
 PACKED_FROM = 256
 """The hidden size from which a model counts as wide. SmolLM2 has 576, the toy model 96."""
-QUERY_BLOCK = 768  # longer inputs attend in blocks, which skip the keys after them
 
 
 class Multipliers(NamedTuple):

@@ -25,6 +25,7 @@ MIN_CHUNK, EFFICIENT_CHUNK = 16, 128  # tokens whose logits exist at a time
 # Larger passes are no faster on a CPU, so all ample budgets give the same micro-batches.
 CPU_PASS_BYTES = 3 << 30
 CPU_PASS_TOKENS = 1024
+QUERY_BLOCK = 1024  # longer inputs attend in blocks, which skip the keys after them
 
 _budget: int | None = None
 
@@ -148,9 +149,10 @@ def estimate_pass_bytes(
     new = 1 if mode == "sample" else completion_tokens
     tokens = shared + prompts * (prompt_tokens - shared) + rows * new
     pairs = tokens * length
-    layer = 4 * (
-        tokens * shape.activation_width + rows * length * shape.context_width + pairs * shape.pair_width
-    )
+    width = shape.activation_width
+    if not shape.pair_width and max(prompt_tokens, new) > QUERY_BLOCK:
+        width += shape.hidden  # the plain pass joins its blocks of attention in a copy
+    layer = 4 * (tokens * width + rows * length * shape.context_width + pairs * shape.pair_width)
     if mode == "train":
         total = (shape.layers + 1) * layer
     elif mode == "checkpoint":
