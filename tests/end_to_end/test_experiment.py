@@ -1,4 +1,4 @@
-"""The paper's experiment through real `flwr run`: killed midway, resumed, reported; the same seed, the same figures."""
+"""The paper's experiment: killed midway, resumed and reported. The thorough tier runs it through `flwr run`."""
 
 from __future__ import annotations
 
@@ -12,13 +12,16 @@ from typing import Any
 import pytest
 from kill_all import kill_all
 
+from examples import THOROUGH
 from symphony_fl.experiment.report import BEGIN, END, PLOTS
 
-pytestmark = pytest.mark.weekly
+pytestmark = [pytest.mark.integration, pytest.mark.warm]
 
 
 def _start(folder: Path, log: Path, *words: str) -> subprocess.Popen[bytes]:
     command = [sys.executable, "-m", "symphony_fl.cli.main", "experiment", "paper", "--quick", "--seeds", "0"]
+    if not THOROUGH:
+        command.append("--in-process")
     with log.open("ab") as output:
         return subprocess.Popen(
             [*command, "--folder", str(folder), *words], stdout=output, stderr=subprocess.STDOUT

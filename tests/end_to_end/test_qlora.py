@@ -14,6 +14,7 @@ from kill_all import kill_all
 from random_models import save_random_model
 
 from clients.home.home import Home
+from examples import THOROUGH
 
 pytestmark = pytest.mark.warm
 
@@ -33,17 +34,17 @@ def test_killed_4_bit_run_resumes_exactly_and_exports(
         "text,label\n" + "".join(f"{n},{('even', 'odd')[n % 2]}\n" for n in range(80))
     )
     train = [*SYMPHONY, "train", "rows.csv", "--model", str(model), "--agents", "2", "model.quantization=nf4"]
-    train += ["rounds=8", "learner.steps=1", "limits.at_once=1", "limits.threads=1"]
+    train += ["rounds=8", "learner.steps=1", "limits.at_once=1", "limits.threads=1", "tracking.plots=false"]
     subprocess.run([*train, "--in-process", "--run-dir", "whole"], check=True)
 
     process = subprocess.Popen([*train, "--run-dir", "killed"])
     home = tmp_path / "killed" / "agents"
     while not any((state := Home(path).load()) and state.round >= 2 for path in home.glob("*")):
         assert process.poll() is None
-        time.sleep(0.05)
+        time.sleep(0.1)
     kill_all(process)
     assert not Path("killed/result.json").exists()
-    subprocess.run([*SYMPHONY, "resume", "killed"], check=True)
+    subprocess.run([*SYMPHONY, "resume", "killed", *([] if THOROUGH else ["--in-process"])], check=True)
     subprocess.run([*SYMPHONY, "export", "--run", "killed", "--to", "adapter"], check=True)
 
     whole, resumed = (json.loads(Path(name, "result.json").read_text()) for name in ("whole", "killed"))

@@ -18,6 +18,7 @@ import pytest
 from kill_all import kill_all
 
 from clients.home.home import Home
+from examples import THOROUGH
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.launch.flower import prepare_folder
@@ -73,8 +74,12 @@ def _killed_and_resumed(
     more: tuple[str, ...] = (),
     spread: int = 1,
 ) -> None:
-    """`play` gives the undisturbed result. `spread` is how many rounds the agents of the recipe may be apart."""
-    overrides = (f"rounds={rounds}", "tasks.evaluate_every=2", *more)
+    """`play` gives the undisturbed result. `spread` is how many rounds the agents of the recipe may be apart.
+
+    A start of Flower and Ray costs more than all rounds. Unless the tests are thorough, only the first start and the
+    first kill between rounds use them, as does the resume after a single kill. The others use the in-process workers.
+    """
+    overrides = (f"rounds={rounds}", "tasks.evaluate_every=2", "tracking.plots=false", *more)
     calm = play(recipe, *overrides, folder="calm")
     folder, log = tmp_path / "killed", tmp_path / "killed.log"
     rng = np.random.default_rng(kills)
@@ -87,7 +92,7 @@ def _killed_and_resumed(
             _wait_for_round(folder, before + 1, process)
             time.sleep(rng.uniform(0.0, 0.5))
         else:
-            _wait_for_round(folder, before + 1, process, timeout=rng.uniform(5.0, 25.0))
+            _wait_for_round(folder, before + 1, process, timeout=rng.uniform(5.0, 25.0) / number)
         assert process.poll() is None, f"over before kill {number}: {log.read_text()[-3000:]}"
         kill_all(process)
         found = _rounds(folder)
@@ -95,7 +100,8 @@ def _killed_and_resumed(
         assert min(found, default=0) >= before, "a whole round was lost"
         before = min(found, default=0)
         again = ("resume", str(folder)) if (folder / "recipe.json").exists() else start
-        process = _symphony(*again, "--json", str(tmp_path / "result.json"), log=log)
+        runtime = () if THOROUGH or kills == 1 or number == kills // 3 else ("--in-process",)
+        process = _symphony(*again, *runtime, "--json", str(tmp_path / "result.json"), log=log)
     assert process.wait(timeout=300) == 0, log.read_text()[-3000:]
     assert before > 0, "no kill came after a round: the test tested nothing"
     result = json.loads((tmp_path / "result.json").read_text())
@@ -159,4 +165,4 @@ def test_a_trainer_and_its_workers_killed_and_resumed(play: Run, tmp_path: Path)
 @pytest.mark.integration
 def test_a_tree_of_relays_killed_and_resumed(play: Run, tmp_path: Path) -> None:
     more = ("agents=4", "exchange.rule=tree", "exchange.rule.fan_in=2", "exchange.selection=dense")
-    _killed_and_resumed(play, tmp_path, 2, 16, more=(*more, "tracking.plots=false"))
+    _killed_and_resumed(play, tmp_path, 2, 16, more=more)

@@ -9,12 +9,11 @@ import ctypes
 import os
 import sys
 from collections import Counter
-from functools import partial
+from functools import cache, partial
 from types import SimpleNamespace
 
 import torch
 from torch.utils import backend_registration as registration
-from torch.utils._pytree import tree_leaves, tree_map
 
 aten, DEVICE = torch.ops.aten, None
 TOTAL_BYTES = 12 << 30
@@ -33,6 +32,7 @@ _METADATA = {
     "view_as_complex",
     "is_set_to",
 }
+_SEQUENCES = (tuple, list)
 _INDEXING = {"index", "index_put_", "_index_put_impl_", "index_put"}
 _DYNAMIC = {
     "_local_scalar_dense",
@@ -66,12 +66,33 @@ def _site():
 
 
 def _on(value):
-    return isinstance(value, torch.Tensor) and value.device.type == "sim"
+    return isinstance(value, torch.Tensor) and not (value.is_cpu or value.is_meta)
+
+
+def _map(convert, value):
+    """As torch's `tree_map`, which would take longer than most kernels."""
+    if isinstance(value, _SEQUENCES):
+        return type(value)([_map(convert, item) for item in value])
+    if isinstance(value, dict):
+        return {key: _map(convert, item) for key, item in value.items()}
+    return convert(value)
+
+
+def _has_host_tensor(value):
+    if isinstance(value, _SEQUENCES):
+        return any(map(_has_host_tensor, value))
+    return isinstance(value, torch.Tensor) and not _on(value) and value.dim() > 0
+
+
+@cache
+def _describe(op):
+    """An operator's short and full name, and which of its arguments are tensors."""
+    return op._schema.name[6:], op.name(), [str(one.type) == "Tensor" for one in op._schema.arguments]
 
 
 def _kernel(op, *args, **kwargs):
-    name = op._schema.name[6:]
-    ops[op.name()] += 1
+    name, full_name, takes_tensor = _describe(op)
+    ops[full_name] += 1
     if name in _METADATA:
         return op.redispatch(_CPU, *args, **kwargs)
     if name == "resize_":
@@ -86,8 +107,8 @@ def _kernel(op, *args, **kwargs):
             (syncs if _on(source) else uploads)[_site()] += 1
         (_alias(target, 1) if _on(target) else target).copy_(_alias(source, 1) if _on(source) else source)
         return target
-    checked = (args[0], args[2:], kwargs) if name in _INDEXING and _on(args[0]) else (args, kwargs)
-    if any(isinstance(t, torch.Tensor) and not _on(t) and t.dim() for t in tree_leaves(checked)):
+    checked = (args[0], *args[2:]) if name in _INDEXING and _on(args[0]) else args
+    if _has_host_tensor((*checked, *kwargs.values())):
         raise RuntimeError(f"Expected all tensors to be on the same device, but found sim and cpu in {op}")
     if kwargs.get("generator") is not None:
         raise RuntimeError(f"Expected a 'sim' device type for generator but found 'cpu' in {op}")
@@ -117,15 +138,15 @@ def _kernel(op, *args, **kwargs):
             kwargs[key] = host = torch.empty(0, dtype=value.dtype)
             given[id(host)] = value, host
     if any(
-        type(a) in (int, float, bool) and str(s.type) == "Tensor"
-        for a, s in zip(args, op._schema.arguments, strict=False)
+        is_tensor and type(value) in (int, float, bool)
+        for value, is_tensor in zip(args, takes_tensor, strict=False)
     ):
         op = op.overloadpacket  # Python numbers arrive unwrapped
-    result = op(*tree_map(down, args), **tree_map(down, kwargs))
+    result = op(*_map(down, args), **_map(down, kwargs))
     for value, host in given.values():
         if value.shape != host.shape:
             value.set_(_alias(host, 12))
-    return tree_map(up, result)
+    return _map(up, result)
 
 
 class _Module(registration._DummyBackendModule):
