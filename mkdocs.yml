@@ -22,6 +22,7 @@ nav:
       - Train on a database: databases.md
       - Train on documents: documents.md
       - Train with tools: environments.md
+      - MCP servers: mcp.md
       - Several models: cohorts.md
       - Privacy: privacy.md
       - Self-play: self-play.md

@@ -118,9 +118,7 @@ def train(
         "questions": "" if questions is None else _save_data(questions),
         "writer": str(writer),
         "env": env if isinstance(env, str) else _save_code(env),
-        "tools": list(
-            map(_save_code, [tools] if isinstance(tools, str | Path) or callable(tools) else tools)
-        ),
+        "tools": list(map(_save_code, _list_tools(tools))),
         "rewards": [
             one if isinstance(one, str) else save_reward(one, _make_inputs_folder()) for one in rewards
         ],
@@ -154,6 +152,12 @@ def train(
 def _make_inputs_folder() -> Path:
     """Create and return the private `inputs` folder, which holds in-memory datasets and rewards for the agents."""
     return closed_folder(closed_folder(symphony_folder()) / "inputs")
+
+
+def _list_tools(tools: Any) -> list[Any]:
+    """Return one tool or several as a list. A LangChain tool is iterable, but has a `name`."""
+    is_single = isinstance(tools, str | Path) or callable(tools) or hasattr(tools, "name")
+    return [tools] if is_single else list(tools)
 
 
 def _save_code(code: Any) -> str:

@@ -2,12 +2,15 @@
 
 import io
 import json
+from types import SimpleNamespace
 
 import pytest
 import simulated_device
 import torch
+from chat_models import save_chat_model
 from clinic import PUBLIC, invent_visits, save_rows
 from device import greeting, order
+from episodes import plan_episodes, write_vault
 from in_this_process import play, run_here
 from random_models import save_random_model
 from random_policies import compute_gradient, measure_error
@@ -15,7 +18,7 @@ from shop_database import write_shop
 
 from clients.home.home import Home
 from clients.service.service import Service
-from symphony_fl.build.learners import recipe_learner, recipe_policy
+from symphony_fl.build.learners import recipe_learner, recipe_policy, task_form
 from symphony_fl.build.privacy import make_private
 from symphony_fl.build.resources import set_local_resources
 from symphony_fl.cli.main import main
@@ -34,9 +37,10 @@ from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.batches import encoded
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
-from symphony_fl.learning.rl.micro_batches import needs_checkpointing
+from symphony_fl.learning.rl.micro_batches import needs_checkpointing, prefers_tree
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
-from symphony_fl.learning.rl.sampling import generate
+from symphony_fl.learning.rl.sampling import generate, generate_answers
+from symphony_fl.learning.skills import get_skill
 from symphony_fl.metrics.history import History
 from symphony_fl.training.duration import SPEEDS
 from symphony_fl.training.plan import TrainRequest, plan_training
@@ -102,6 +106,38 @@ def test_a_decoding_step_waits_at_most_twice_and_samples_as_the_cpu(tmp_path, ar
     (_, few), (texts, many) = sample("sim", 2), sample("sim", 7)
     assert 5 <= many - few <= 2 * 5, simulated_device.syncs
     assert texts == sample("cpu", 7)[0]
+
+
+def test_episodes_and_beams_wait_no_more_per_token_than_plain_decoding(tmp_path):
+    folder = save_chat_model(tmp_path / "model", "smollm2")
+    data, env = write_vault(tmp_path)
+    recipe = plan_episodes(folder, [data], "model.device=cpu", env=env)
+    policy = load_policy(folder, "sim")
+    episode = task_form(recipe).prompt(policy.base, get_skill("vault").get_task(0))
+    vote = SimpleNamespace(candidates=2, allows=lambda *_: True, choose=lambda texts, _: (0, texts[0], 1.0))
+
+    def count_waits(prompt, tokens):
+        simulated_device.syncs.clear()
+        options = {"max_new_tokens": tokens, "temperature": 0.0, "seed": None}
+        rollout = generate_answers(policy.forward(train=False), policy.base.tokenizer, [prompt], **options)
+        assert rollout.completion_ids.shape[1] == tokens
+        return simulated_device.syncs.total()
+
+    prompts = Prompt(episode.text, whole=True), episode, Prompt(episode.text, whole=True, vote=vote)
+    plain, *others = (count_waits(prompt, 6) - count_waits(prompt, 2) for prompt in prompts)
+    assert 0 < max(others) <= plain
+
+
+def test_a_tree_of_tokens_has_the_gradient_of_the_cpu(tmp_path):
+    folder = save_random_model(tmp_path, "qwen2", max_position_embeddings=512)
+    gradients = []
+    for device in ("cpu", "sim"):
+        policy = load_policy(folder, device)
+        rows = encoded(policy.base.tokenizer, [("x" * 400, "ab"), ("x" * 401, "cde")], policy.base.device)
+        forward = policy.forward(train=True)
+        assert prefers_tree(forward, rows.tokens)
+        gradients.append(compute_gradient(policy, rows.logprobs(forward).cpu()).cpu())
+    assert measure_error(*gradients) < 1e-4
 
 
 def test_checkpointed_gradients_equal_those_of_the_cpu(tmp_path):
@@ -221,7 +257,7 @@ def test_database_self_play_trains_with_its_own_writer(tmp_path):
     model = save_random_model(tmp_path / "model", "llama", max_position_embeddings=2048)
     write_shop(tmp_path / "shop.sqlite")
     overrides = [*SMALL, "learner.supervised=2", "learner.samples=2", "model.dtype=float32", "agents=1"]
-    overrides += ["tasks.validation=3"]
+    overrides += ["tasks.validation=1"]
     request = TrainRequest(
         [str(tmp_path / "shop.sqlite")], str(model), rows={"writer": "self"}, overrides=overrides
     )

@@ -190,7 +190,7 @@ def test_a_faulty_environment_fails_before_the_run(model, tmp_path, change, mess
 def test_settings_that_cannot_apply_are_rejected(model, tmp_path, override):
     data, env = write_vault(tmp_path)
     with pytest.raises(sf.RecipeError, match=override.partition("=")[0]):
-        preflight(plan_episodes(model, [data], override, env=env), print, local=True)
+        plan_episodes(model, [data], override, env=env)
 
 
 def test_an_unsolved_kind_and_a_time_out_are_reported(tmp_path, caplog):

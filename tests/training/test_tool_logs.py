@@ -115,3 +115,15 @@ def test_a_log_with_an_unknown_tool_names_its_row(model, tmp_path):
     data, tools = save_logs(tmp_path, lambda n: write_exchange(n, name="weigh" if n == 4 else "price"))
     with pytest.raises(sf.RecipeError, match="row 5: the log calls 'weigh'"):
         plan_episodes(model, [data], tools=tools)
+
+
+def test_a_log_without_calls_is_right_without_calls(model, tmp_path):
+    def write(n):
+        request, *steps, reply = write_exchange(n)
+        return [request, *steps, reply] if n else [request, reply]
+
+    data, tools = save_logs(tmp_path, write)
+    recipe = plan_episodes(model, [data], tools=tools)
+    tasks = [get_skill("logs").get_task(0)] * 2
+    rollout = play_scripts(recipe, tasks, [[Turn("Nothing.")], [call("price", stamps=0), Turn("There.")]])
+    assert get_skill("logs").score(tasks, rollout.texts)[0] == [1, 0]

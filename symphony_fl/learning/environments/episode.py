@@ -228,7 +228,7 @@ class Episode:
 
 
 class Transcript(str):
-    """An episode's text. Its `episode` can be scored until the toolkit's next batch reuses the environment."""
+    """An episode's text. Its `episode` can be scored until `release_episodes` or the toolkit's next batch."""
 
     episode: Episode
 
@@ -250,6 +250,12 @@ def start_episodes(prompts: Sequence[Prompt]) -> list[Episode]:
     toolkit = scenarios[0].load()
     toolkit.release_instances()
     return [Episode(scenario, toolkit) for scenario in scenarios]
+
+
+def release_episodes(episodes: Sequence[Episode]) -> None:
+    """Close the environments and servers of a batch that has been judged."""
+    if episodes:
+        episodes[0].toolkit.release_instances()
 
 
 def end_detours(episodes: Sequence[Episode]) -> None:
@@ -316,7 +322,7 @@ def _make_calls(due: Mapping[Episode, Call], position: int) -> dict[Episode, Any
             continue
         try:
             outcomes[episode] = tool.call(call["arguments"])
-        except ToolkitError:
+        except ToolkitError:  # the owner's mistake, not the model's
             raise
         except (ValueError, ServerError) as error:
             outcomes[episode] = error

@@ -15,7 +15,10 @@ _RUNNERS = ("invoke", "forward", "run", "on_invoke_tool", "function")  # by whic
 
 def is_tool_object(value: Any) -> bool:
     """Return whether a value looks like a framework's tool, supported or not."""
-    is_named = all(isinstance(getattr(value, key, None), str) for key in ("name", "description"))
+    try:
+        is_named = all(isinstance(getattr(value, key, None), str) for key in ("name", "description"))
+    except Exception:  # a proxy, such as Flask's `request`
+        return False
     return is_named and any(callable(getattr(value, key, None)) for key in _RUNNERS)
 
 
@@ -32,7 +35,9 @@ def convert_pair(declaration: Mapping[str, Any], function: Any) -> Tool:
     if not isinstance(name := declaration.get("name"), str):
         raise ToolkitError(f"the tool {declaration!r:.80} needs a name")
     keys = ("parameters", "input_schema", "inputSchema")
-    schema = next((declaration[key] for key in keys if declaration.get(key)), {"properties": {}})
+    schema: Mapping[str, Any] = next(
+        (declaration[key] for key in keys if declaration.get(key)), {"properties": {}}
+    )
     return build_tool(
         name, declaration.get("description", ""), schema, lambda arguments: function(**arguments)
     )

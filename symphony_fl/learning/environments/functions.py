@@ -93,6 +93,12 @@ class FunctionSchema:
                 positional.append(getattr(values, key))
             elif parameter.name in given or isinstance(parameter.default, FieldInfo):
                 keywords[parameter.name] = getattr(values, key)
+        for name, schema in self.signature["parameters"][
+            "properties"
+        ].items():  # a docstring may list choices
+            is_listed = name in given and "enum" in schema and self._hints.get(name) in (str, int)
+            if is_listed and keywords.get(name, given[name]) not in schema["enum"]:
+                raise ValueError(describe_problem([name], f"must be one of {schema['enum']}"))
         return function(*positional, **keywords)
 
 

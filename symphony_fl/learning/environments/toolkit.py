@@ -72,11 +72,15 @@ class Toolkit:
         files = [entry for entry in tools if not is_json_file(entry)]
         self._members = [one for entry in files for one in load_tools(entry, finds_objects=not is_plain)]
         self.servers = [one for entry in tools if is_json_file(entry) for one in load_servers(entry)]
+        names = [server.name for server in self.servers]
+        if len(set(names)) < len(names):
+            raise ToolkitError(f"--tools: two servers are named {mode(names)!r}; rename one")
         self._factories = load_factories(env) if env else {"": object}
         self._idle: dict[str, list[Any]] = defaultdict(list)
         self._busy: list[tuple[str, Any]] = []
         self._holders: list[Any] = []  # the batch's instances of the classes in `tools`
         self._schemas: dict[type, dict[str, FunctionSchema]] = {}
+        self._worker = get_worker()
         self._process = os.getpid()
         atexit.register(self.close)
         self.samples = {name: self.take_instance(name) for name in self._factories}
@@ -122,6 +126,8 @@ class Toolkit:
         """End the last batch. An instance that can be closed is closed, and any other is reused."""
         for server in self.servers:
             server.release_sessions()
+            if self._worker is not get_worker():  # after a time-out, a new toolkit takes over
+                server.close()
         closing = list(filter(self.can_close, self._holders))
         self._holders = []
         while self._busy:

@@ -106,7 +106,7 @@ def build_validator(name: str, schema: Mapping[str, Any]) -> Callable[[Arguments
 
     kind = validator_for(schema)
     try:
-        kind.check_schema(schema)
+        kind.check_schema(dict(schema))
     except SchemaError as error:
         raise ToolkitError(f"tool {name!r}: is not a valid JSON Schema: {error.message:.200}") from None
     is_closed = "properties" in schema and not schema.keys() & {"allOf", "anyOf", "oneOf", "$ref"}

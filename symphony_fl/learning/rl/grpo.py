@@ -31,7 +31,7 @@ from typing import Protocol
 import numpy as np
 import torch
 
-from symphony_fl.learning.environments.episode import measure_episodes
+from symphony_fl.learning.environments.episode import measure_episodes, release_episodes
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.report import LearnReport, Meter
 from symphony_fl.learning.rl.batches import Anchor, Scored
@@ -215,6 +215,7 @@ class GRPO:
             rewards_NG, scores_NG = score_groups(
                 tasks, rollout.texts, rollout.list_completion_ids(), global_step
             )
+            release_episodes(rollout.episodes)
             sampled_NG = rewards_NG[
                 :, : settings.samples
             ]  # the reported reward is that of the model's own calls

@@ -25,7 +25,13 @@ from typing import Any
 import torch
 from torch.nn.utils.rnn import pad_sequence
 
-from symphony_fl.learning.environments.episode import ENDINGS, Episode, Transcript, start_episodes
+from symphony_fl.learning.environments.episode import (
+    ENDINGS,
+    Episode,
+    Transcript,
+    release_episodes,
+    start_episodes,
+)
 from symphony_fl.learning.model.forward import (
     BudgetedForward,
     Cache,
@@ -436,6 +442,7 @@ def answer_greedily(
     ):
         ids = rollout.list_completion_ids()
         rewards, scores = score_completions([tasks[i] for i in batch], rollout.texts, ids)
+        release_episodes(rollout.episodes)
         answers = map(
             GreedyAnswer,
             rollout.texts,

@@ -14,12 +14,13 @@ from symphony_fl.data.examples import Example
 from symphony_fl.learning.environments.episode import Limits
 from symphony_fl.learning.model.text_model import TextModel
 from symphony_fl.learning.prompts.tool_formats import Signature, ToolFormat, Turn
-from symphony_fl.sources.environments.logs import DEMONSTRATION, list_follow_ups
+from symphony_fl.sources.environments.logs import get_demonstration, list_follow_ups
 from symphony_fl.sources.environments.warm_start import invent_value
 
 EPISODE_TOKENS = 512  # at least
 THINKING_TOKENS = 512  # per turn
 THINKING_TURNS = 3
+TOKEN_CHARACTERS = 4
 SCHEMA_STEP = 512  # tokens to which the schemas' size is rounded down
 RESULT_SHARE = 0.75  # of the schemas' size
 EPISODE_SHARE = 2
@@ -45,8 +46,9 @@ def choose_limits(
     def cover(floor: float, lengths: Sequence[int]) -> int:
         return round(max(floor, MARGIN * max(lengths, default=0)))
 
-    size = max(count(json.dumps(tools, default=str)) for tools in toolsets) // SCHEMA_STEP * SCHEMA_STEP
-    logs = [log for one in sample if (log := one.columns.get(DEMONSTRATION))]
+    characters = max(len(json.dumps(tools, default=str)) for tools in toolsets)
+    size = characters // TOKEN_CHARACTERS // SCHEMA_STEP * SCHEMA_STEP
+    logs = [log for one in sample if (log := get_demonstration(one.columns))]
     requests = 1 + max(len(list_follow_ups(one.columns)) for one in sample)
     calls = [len(form.write_turn(_invent_call(tool))) for tools in toolsets for tool in tools]
     replies = [count(one["content"]) for log in logs for one in log if one["role"] == "assistant"]

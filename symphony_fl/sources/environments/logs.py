@@ -38,6 +38,11 @@ def split_logs(table: Table, prompt: str, *, answers_by_calls: bool, is_protecte
     return table.map_rows(split)
 
 
+def get_demonstration(row: Row) -> list[dict[str, Any]]:
+    """Return the messages after a row's request. They are nested, so that no reader takes them for the prompt."""
+    return list(row[DEMONSTRATION]["turns"]) if row.get(DEMONSTRATION) else []
+
+
 def list_calls(messages: Sequence[Row]) -> list[dict[str, Any]]:
     """Return the calls of a demonstration, without those of weight 0."""
     texts = [one["content"] for one in messages if one["role"] == "assistant" and one.get("weight") != 0]
@@ -46,7 +51,7 @@ def list_calls(messages: Sequence[Row]) -> list[dict[str, Any]]:
 
 def list_follow_ups(row: Row) -> list[str]:
     """Return the user's further messages: those of a row's log, then those of its column `FOLLOW_UPS`."""
-    logged = [one["content"] for one in row.get(DEMONSTRATION) or () if one["role"] == "user"]
+    logged = [one["content"] for one in get_demonstration(row) if one["role"] == "user"]
     cell = get_cell(row, FOLLOW_UPS)
     if isinstance(cell, str) and isinstance(parsed := parse_nested(cell), list):
         cell = parsed
@@ -96,4 +101,4 @@ def _split_log(row: Row, column: str, answers_by_calls: bool) -> dict[str, Any]:
     calls = list_calls(demonstration)
     answer = format_calls(calls) if calls and answers_by_calls else messages[-1]["content"]
     task = [*messages[: replies[0]], {"role": "assistant", "content": answer}]
-    return {**row, column: task, DEMONSTRATION: demonstration, ORIGINAL: {column: row[column]}}
+    return {**row, column: task, DEMONSTRATION: {"turns": demonstration}, ORIGINAL: {column: row[column]}}

@@ -23,7 +23,14 @@ from symphony_fl.learning.skills.base import SkillError, Task
 from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer
 from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, hash_prompt, read_stamp
 from symphony_fl.learning.skills.reward_functions import check_rewards
-from symphony_fl.sources.environments.logs import DEMONSTRATION, ORIGINAL, list_calls, list_follow_ups
+from symphony_fl.learning.skills.structured import find_calls
+from symphony_fl.sources.environments.logs import (
+    DEMONSTRATION,
+    ORIGINAL,
+    get_demonstration,
+    list_calls,
+    list_follow_ups,
+)
 from symphony_fl.sources.environments.tasks import (
     IDENTITY,
     KIND_COLUMNS,
@@ -147,7 +154,7 @@ class EnvironmentSkill(PromptAnswer):
             self.limits,
             is_request,
             follow_ups=list_follow_ups(cells),
-            demonstration=cells.get(DEMONSTRATION) or (),
+            demonstration=get_demonstration(cells),
             needs_reply=self.rewards is not None or self.metric not in ("reward", "tool_calls"),
         )
         return replace(render(""), scenario=scenario)
@@ -169,9 +176,13 @@ class EnvironmentSkill(PromptAnswer):
     def verify(self, task: Task, completion: str) -> float:
         if self.metric == "reward":
             return self.score([task], [completion])[1][0]
-        if self.metric == "tool_calls" and (calls := self.extract_calls(task, completion)):
-            return super().verify(task, calls)
-        return super().verify(task, self.extract_reply(completion)[0])
+        reply, _ = self.extract_reply(completion)
+        if self.metric != "tool_calls" or self.is_plain:
+            return super().verify(task, reply)
+        calls = self.extract_calls(task, completion)
+        if not find_calls(task.answer):  # any reply without a call is right
+            return float(bool(reply) and not calls)
+        return super().verify(task, calls)
 
     def break_down(self, task: Task, completion: str, score: float) -> dict[str, float]:
         kind = match_name(name_kind(_list_columns(task.example)), self.kinds)
@@ -295,7 +306,7 @@ def _check_rows(rows: RowSet, toolkit: Toolkit, path: str) -> None:
         except RouteError as error:
             raise SkillError(f"{path}, {rows.examples.locate(index)}: {error}") from None
         known = {tool["name"] for tool in toolkit.signatures[toolkit.route(example.columns)]}
-        for call in list_calls(example.columns.get(DEMONSTRATION) or ()):
+        for call in list_calls(get_demonstration(example.columns)):
             if call["name"] not in known:
                 problem = f"the log calls {call['name']!r:.80}; add that tool, or remove the row"
                 raise SkillError(f"{path}, {rows.examples.locate(index)}: {problem}")

@@ -108,7 +108,7 @@ class Environments(Source):
             values["metric"] = plan.given["metric"]
         elif has_reward or not answers:
             values["metric"] = "reward"
-        elif examples.answer_column in (sample[0].columns.get(ORIGINAL) or ()):
+        elif any(examples.answer_column in (one.columns.get(ORIGINAL) or ()) for one in sample):
             values["metric"] = "tool_calls"
         else:
             values["metric"] = infer_metric(answers)
@@ -137,6 +137,10 @@ class Environments(Source):
         skill = cast(EnvironmentSkill, build_row_skill(plan.recipe, plan.recipe.tasks.rows[0]))
         if not plan.recipe.privacy.epsilon and _has_logs(replace(skill, metric="reward")):
             parts.append("demonstrations")
+        elif getattr(plan.recipe.learner, "supervised", 0):
+            raise LocalRecipeError(
+                "learner.supervised: with tools, it needs logs, and a run that is not private"
+            )
         choices = select_parts("tools", *parts)
         if not plan.recipe.open_ended:
             choices += select_parts("text", "decay")
@@ -211,7 +215,7 @@ class Environments(Source):
         from symphony_fl.learning.prompts.tool_formats import Turn
 
         if getattr(recipe.learner, "supervised", 0) and not _has_logs(skill):
-            raise SkillError(f"learner.supervised: must be 0, because {skill.path} has no logs with calls")
+            report(f"warning: {skill.path}: has no logs with calls, so learner.supervised has no effect here")
         for server in skill.load_toolkit().servers:
             if server.settings.allow is None:
                 raise SkillError(

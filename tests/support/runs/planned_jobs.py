@@ -70,7 +70,7 @@ class Jobs:
         data, rows = self.inputs[name]
         own = {"sql": ["tasks.held_out=2"], "private": ["privacy.epsilon=8"]}.get(name, [])
         overrides = [*MACHINE, *own, *(word for word in words if "=" in word), *further]
-        metadata = SimpleNamespace(parameters=4e9 if "--large" in words else 135e6)
+        metadata = SimpleNamespace(config={}, parameters=4e9 if "--large" in words else 135e6)
         request = TrainRequest(
             [data], self.model, None, None, rows, overrides, "--network" in words, **arguments
         )
