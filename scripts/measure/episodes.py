@@ -56,10 +56,10 @@ def prepare_symphony(folder: Path, prompts: int, samples: int) -> Callable[[], o
     recipe = plan_training(
         TrainRequest([str(data)], MODEL, 1, rows=rows, overrides=overrides), lambda line: None
     )
-    set_memory_budget(MEMORY_BYTES)
     skill: Any = get_skill("home")
     tasks = skill.tasks[:prompts]
     learner = GRPO(recipe_policy(recipe), None, grpo_settings(recipe), 0)  # type: ignore[arg-type]
+    set_memory_budget(MEMORY_BYTES)  # after the policy, whose loading sets one
 
     def step() -> None:
         meter = Meter()

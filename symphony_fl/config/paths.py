@@ -15,6 +15,7 @@ import yaml
 
 from symphony_fl.config.rows import is_model_writer
 from symphony_fl.environment import DATABASE_PASSWORD, PASSWORD_PARAMETER
+from symphony_fl.storage.folders import is_json_file
 
 _REWARD_MODEL = "model:"
 _HUB_NAME = re.compile(r"\w[\w.-]*/\w[\w.-]*")
@@ -105,11 +106,6 @@ def resolve_reward_path(entry: str, folder: Path) -> str:
         if file == folder / f"{source}.py":  # not in a package
             source += ".py"
     return f"{os.path.abspath(folder / source)}:{name}"
-
-
-def is_json_file(entry: str) -> bool:
-    """Return whether an entry of `tasks.rows.tools` is a JSON file instead of Python code."""
-    return entry.lower().endswith((".json", ".jsonc"))
 
 
 def resolve_tools_path(entry: str, folder: Path) -> str:

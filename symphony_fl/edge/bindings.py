@@ -14,7 +14,6 @@ from pydantic import TypeAdapter
 from symphony_fl.config.bindings import Bindings
 from symphony_fl.config.paths import (
     find_module_file,
-    is_json_file,
     is_postgres_url,
     parse_reward_code,
     parse_reward_model,
@@ -23,7 +22,7 @@ from symphony_fl.config.paths import (
     resolve_tools_path,
     resolve_writer,
 )
-from symphony_fl.storage.folders import read_file, write_atomically
+from symphony_fl.storage.folders import is_json_file, read_file, write_atomically
 from symphony_fl.storage.private import EdgeError
 
 BINDINGS_FILE = "bindings.json"

@@ -296,3 +296,8 @@ def write_json(path: Path, value: Any) -> Path:
     """Write JSON atomically and durably, and return the path."""
     write_atomically(path, json.dumps(value, indent=2).encode())
     return path
+
+
+def is_json_file(path: str) -> bool:
+    """Return whether a path has the suffix of a JSON file, with or without comments."""
+    return path.lower().endswith((".json", ".jsonc"))

@@ -16,7 +16,7 @@ LARGE = 7e9  # parameters from which the published ones do
 LARGE_RATE_FACTOR = 0.05  # gives 2e-4 for targets and 2.5e-5 for GRPO
 MEDIUM = 1.7e9
 MEDIUM_TARGET_FACTOR = 0.75  # measured on SQL
-FAMILY_TARGET_FACTORS = {"granitemoehybrid": 0.125}  # gives 5e-4; the tuned rate destroys Granite 4
+FAMILY_FACTORS = {"granitemoehybrid": 0.125}  # gives 5e-4 for targets; the tuned rates destroy Granite 4
 SMALL_STEPS = 24
 LARGE_STEPS = 100
 
@@ -53,10 +53,7 @@ def choose_scale(recipe: Recipe) -> ModelScale:
     warmup = steps // 10 if position else 0
     sizes, factors = np.log([(SMALL, MEDIUM, LARGE), (1, MEDIUM_TARGET_FACTOR, LARGE_RATE_FACTOR)])
     target_factor = math.exp(np.interp(math.log(parameters), sizes, factors))
-    if metadata := read_model_metadata(recipe.model.name, recipe.model.revision):
-        target_factor = min(
-            target_factor, FAMILY_TARGET_FACTORS.get(metadata.config.get("model_type", ""), 1)
-        )
-    return ModelScale(
-        LARGE_RATE_FACTOR**position, target_factor, warmup, steps, 8 if parameters >= 1e9 else 4
-    )
+    metadata = read_model_metadata(recipe.model.name, recipe.model.revision)
+    ceiling = FAMILY_FACTORS.get(metadata.config.get("model_type", ""), 1) if metadata else 1
+    rate_factor = min(LARGE_RATE_FACTOR**position, ceiling)
+    return ModelScale(rate_factor, min(target_factor, ceiling), warmup, steps, 8 if parameters >= 1e9 else 4)

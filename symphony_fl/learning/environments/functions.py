@@ -39,7 +39,7 @@ class FunctionSchema:
 
     def bind(self, function: Callable[..., Any]) -> Tool:
         """Return the tool that calls `function`."""
-        return Tool(self.signature, partial(self._call, function))
+        return Tool(self.signature, partial(self._call, function), function=function)
 
     def _read_parameters(self, function: Callable[..., Any]) -> None:
         """Build the model of the arguments. Its fields have aliases, since Pydantic reserves some names."""

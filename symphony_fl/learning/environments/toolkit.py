@@ -25,7 +25,6 @@ from typing import Any
 
 import numpy as np
 
-from symphony_fl.config.paths import is_json_file
 from symphony_fl.data.errors import RowError
 from symphony_fl.learning.environments.arguments import ResetArguments, get_cell, match_name
 from symphony_fl.learning.environments.frameworks import convert_tool_object, is_tool_object
@@ -43,6 +42,7 @@ from symphony_fl.learning.environments.tools import Signature, Tool
 from symphony_fl.learning.environments.tools import ToolkitError as ToolkitError
 from symphony_fl.learning.environments.worker import TimeLimitError, Worker, get_worker, run_calls
 from symphony_fl.learning.skills.reward_functions import describe_error
+from symphony_fl.storage.folders import is_json_file
 
 logger = logging.getLogger(__name__)
 
@@ -174,6 +174,10 @@ class Toolkit:
         if not isinstance(text, str | None):
             raise ToolkitError(f"--env {self.env}: reset returned {text!r:.80}; it must return text or None")
         return text or ""
+
+    def list_tools(self, instance: Any) -> dict[str, Callable[..., Any]]:
+        """Return the Python tools of an instance's episode as functions, by name."""
+        return {name: tool.function or tool for name, tool in self.bind_tools(instance, ()).items()}
 
     def bind_tools(self, instance: Any, sessions: Iterable[Session]) -> dict[str, Tool]:
         """Return an episode's tools by name. Each class in `tools` gets a new instance. Raises ToolkitError."""

@@ -38,11 +38,16 @@ class Tool:
     ----------
     call : validates the arguments, and returns the result or an awaitable. Its errors are shown to the model.
     is_remote : `call` runs none of the user's code, and keeps its own time limit.
+    function : the Python function behind `call`, if there is one.
     """
 
     signature: Signature
     call: Callable[[Arguments], Any]
     is_remote: bool = False
+    function: Callable[..., Any] | None = None
+
+    def __call__(self, /, **arguments: Any) -> Any:
+        return self.call(arguments)
 
     @property
     def name(self) -> str:

@@ -33,9 +33,6 @@ from symphony_fl.learning.rl.token_scores import Score, gather_logprobs, score_l
 from symphony_fl.learning.rl.token_tree import TokenTree
 
 MIN_SHARED_PREFIX = 24  # tokens; a shorter prefix does not pay for a forward pass of its own
-TREE_MARGIN = (
-    1.1  # on a tree's size; unlike a micro-batch it may fill the budget, where the estimate's error counts
-)
 
 
 def read_prompts(
@@ -191,9 +188,7 @@ def _read_tree(forward: BudgetedForward, tokens: Tokens) -> torch.Tensor:
     tree = TokenTree()
     for prompt, completion in tokens.list_rows():
         tree.add_row(prompt, completion)
-    fits = plan_memory(forward.shape, sum(tokens.widths)).fits(
-        "train", 1, 1, round(TREE_MARGIN * len(tree)), 0
-    )
+    fits = plan_memory(forward.shape, sum(tokens.widths)).fits("train", 1, 1, len(tree), 0)
     return tree.read_states(forward, checkpointed=torch.is_grad_enabled() and not fits)
 
 

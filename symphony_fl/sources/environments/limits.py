@@ -9,13 +9,15 @@ from __future__ import annotations
 import json
 import random
 from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING
 
 from symphony_fl.data.examples import Example
 from symphony_fl.learning.environments.episode import Limits
-from symphony_fl.learning.model.text_model import TextModel
-from symphony_fl.learning.prompts.tool_formats import Signature, ToolFormat, Turn
 from symphony_fl.sources.environments.logs import get_demonstration, list_follow_ups
-from symphony_fl.sources.environments.warm_start import invent_value
+
+if TYPE_CHECKING:
+    from symphony_fl.learning.model.text_model import TextModel
+    from symphony_fl.learning.prompts.tool_formats import Signature, ToolFormat, Turn
 
 EPISODE_TOKENS = 512  # at least
 THINKING_TOKENS = 512  # per turn
@@ -73,4 +75,7 @@ def choose_limits(
 
 def _invent_call(tool: Signature) -> Turn:
     """Return a call with a value for every parameter."""
+    from symphony_fl.learning.prompts.tool_formats import Turn
+    from symphony_fl.sources.environments.warm_start import invent_value  # loads torch
+
     return Turn("", [{"name": tool["name"], "arguments": invent_value(random.Random(0), tool["parameters"])}])

@@ -21,6 +21,8 @@ from symphony_fl.learning.environments.episode import Limits, Transcript, start_
 from symphony_fl.learning.skills.answers import infer_metric
 from symphony_fl.learning.skills.base import SkillError
 from symphony_fl.learning.skills.datasets.row_sets import RowSet
+from symphony_fl.sources.environments.limits import EPISODE_TOKENS as EPISODE_TOKENS
+from symphony_fl.sources.environments.limits import THINKING_TOKENS, choose_limits
 from symphony_fl.sources.environments.logs import DEMONSTRATION, ORIGINAL
 from symphony_fl.sources.environments.skill import EnvironmentSkill, list_kinds
 from symphony_fl.sources.environments.tasks import IDENTITY, MAX_KINDS
@@ -78,7 +80,6 @@ class Environments(Source):
 
     def infer_tasks(self, plan: PlanContext) -> Values:
         from symphony_fl.learning.prompts.tool_formats import choose_tool_format
-        from symphony_fl.sources.environments.limits import choose_limits
 
         if not plan.chat:
             raise LocalRecipeError(
@@ -267,8 +268,6 @@ class Environments(Source):
         return WarmStart(toolsets, rows.warm_start, recipe.seed, RATE * choose_scale(recipe).rate_factor)
 
     def adjust_costs(self, recipe: Recipe, costs: Costs) -> Costs:
-        from symphony_fl.sources.environments.limits import THINKING_TOKENS
-
         thoughts = recipe.tasks.thinking * THINKING_TOKENS
         lengths = costs.prompt + TYPICAL_TOKENS, DISTINCT_TOKENS + thoughts, TYPICAL_TOKENS + 2 * thoughts
         return costs._replace(**dict(zip(("prompt", "completion", "longest"), lengths, strict=True)))

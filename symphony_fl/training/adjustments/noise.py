@@ -59,7 +59,7 @@ def scale_private_settings(facts: Facts, draft: Draft) -> Iterator[Choice]:
     """Fit the private preset to the model's size and to the trained layers."""
     if facts.scale.rate_factor != 1:
         rate = draft.values["learner"]["learning_rate"] * facts.scale.rate_factor
-        yield Choice("learner.learning_rate", rate, "A larger model takes smaller steps.")
+        yield Choice("learner.learning_rate", rate, "This model takes smaller steps.")
     if "exchange" in draft.values and draft.recipe.exchange.selection.name == "topk":
         reason = "Noise hides the largest changes, so agents send a quarter of the trained layers."
         yield Choice("exchange.selection.name", "topk", reason)
