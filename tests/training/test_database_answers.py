@@ -34,7 +34,9 @@ from symphony_fl.sources.databases.postgres import SNAPSHOT_ROWS, query_server
 from symphony_fl.sources.databases.reading import Reading
 from symphony_fl.sources.databases.schema import load_schema
 
+FEW = "tasks.held_out=2"  # a plan generates its held-out questions, which takes most of its time
 QUICK = "--agents 1 --in-process rounds=1 learner.samples=2 tasks.held_out=2 tracking.plots=false".split()
+QUICK += ["learner.steps=1", "tasks.validation=2"]
 SCRIPT = """
 CREATE TYPE tier AS ENUM ('gold', 'basic');
 CREATE TABLE "Customers" (id int PRIMARY KEY, "Name" text, tier tier, active bool, password text, notes text);
@@ -155,7 +157,7 @@ def test_no_password_reaches_a_message_or_a_file(url, chat_model, tmp_path, caps
 
 
 def test_a_recipe_without_the_prompt_format_keeps_the_earlier_one(plan, tmp_path):
-    values = json.loads(plan(write_shop(tmp_path / "shop.db")).to_json())
+    values = json.loads(plan(write_shop(tmp_path / "shop.db"), FEW).to_json())
     assert values["tasks"]["rows"][0].pop("linking") == "auto"
     (tmp_path / "recipe.json").write_text(json.dumps(values))
     recipe = sf.load_recipe(str(tmp_path / "recipe.json"))
@@ -167,7 +169,7 @@ def test_a_folder_is_detected_and_a_misspelt_exclusion_is_rejected(plan, tmp_pat
     (tmp_path / "pets.csv").write_text("id,name\n" + "".join(f"{n},Rex{n}\n" for n in range(30)))
     (tmp_path / "meals.csv").write_text("pet_id,grams\n1,20\n2,30\n")
     with pytest.raises((SkillError, RecipeError), match="'meals.gram' matches nothing"):
-        preflight(plan(str(tmp_path), "tasks.rows.exclude=[meals.gram]"), print, local=True)
+        preflight(plan(str(tmp_path), FEW, "tasks.rows.exclude=[meals.gram]"), print, local=True)
 
 
 @pytest.mark.integration
@@ -217,7 +219,7 @@ def test_predict_load_and_exports_return_rows(chat_model, tmp_path, monkeypatch)
 
 
 def test_a_row_chooses_its_tables_but_not_its_database(plan, tmp_path):
-    recipe, warnings = plan(write_shop(tmp_path / "shop.db")), []
+    recipe, warnings = plan(write_shop(tmp_path / "shop.db"), FEW), []
     skill, policy = build_row_skill(recipe, recipe.tasks.rows[0], 0), recipe_policy(recipe)
     row = {"question": "How many?"}
     renderer = RowRenderer(recipe, skill, list(row), [row], warn=warnings.append)
@@ -238,5 +240,5 @@ def test_a_device_takes_a_url_from_its_owner_and_keeps_its_secrets(plan, chat_mo
     assert os.environ.pop(name_password_variable(bindings.data["shop"], "password")) not in repr(bindings)
     with pytest.raises(RecipeError, match="cannot reveal"):
         Allowed(models=(chat_model,), bindings=bindings).check(
-            plan(write_shop(tmp_path / "shop.db"), reveal=["*"])
+            plan(write_shop(tmp_path / "shop.db"), FEW, reveal=["*"])
         )

@@ -40,6 +40,7 @@ from symphony_fl.sources.databases.selfplay.proposer import estimate_failure_rat
 from symphony_fl.sources.databases.skill import LEVELS, OWNER_LEVEL
 from symphony_fl.training.plan import TrainRequest, plan_training
 
+FEW = "tasks.held_out=2"  # a plan generates its held-out questions, which takes most of its time
 QUICK = "rounds=2 learner.steps=1 learner.supervised=2 learner.samples=2 tasks.held_out=2 tracking.plots=false".split()
 QUICK += ["tasks.validation=3"]
 
@@ -183,7 +184,7 @@ def test_only_a_devices_owner_names_questions_and_writers(chat_model, shop):
 
 
 def test_a_request_is_answered_only_with_the_owners_consent(plan, shop, tmp_path):
-    recipe, order = plan(shop), Order(Question("shop", "Who lives in Lyon?"))
+    recipe, order = plan(shop, FEW), Order(Question("shop", "Who lives in Lyon?"))
     responder = Responder(
         recipe_policy(recipe), recipe, 0, ["shop"], np.array([0.0, 1.0]), Experts(tmp_path / "experts")
     )
@@ -274,7 +275,7 @@ def test_no_name_or_cell_leaves_a_device(chat_model, shop, tmp_path, play_on_dev
 
 def test_a_run_without_reward_functions_reports_no_held_out_reward(plan, tmp_path):
     """A query's reward differs from its score only in some rounds, so the figure would have gaps."""
-    recipe = plan(write_shop(tmp_path / "shop.sqlite"))
+    recipe = plan(write_shop(tmp_path / "shop.sqlite"), FEW)
     lucky = GreedyAnswer("SELECT 1", reward=0.0, score=1.0, confidence=0.5)
     metrics, _ = _summarize_answers(Answers(held_out_tasks(recipe)[:1], {0: lucky}), recipe, 0)
     assert metrics["accuracy/mean"] == 1 and "reward/held_out" not in metrics

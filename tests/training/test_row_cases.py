@@ -390,9 +390,8 @@ def test_tools_are_in_the_prompt_and_calls_are_targets(dry_run, template):
     run = dry_run(rows, model=(template,))
     assert (len(run.skill.tasks), run.skill.metric) == (160, "tool_calls")
     text = run.render_example(1)
-    assert text.count(json.dumps(TOOL)) == 1 and text.endswith(
-        '{"name": "stock", "arguments": {}}\n</tool_call>'
-    )
+    offer = "\nstock():" if template == "smollm2" else json.dumps(TOOL)
+    assert text.count(offer) == 1 and text.endswith('{"name": "stock", "arguments": {}}\n</tool_call>')
     assert run.render(run.skill.request("Item 1?")) == run.render(run.skill.get_task(1))
     assert "are not scored as calls" in dry_run(rows, "--metric", "f1", model=(template,)).output
     if template == "qwen3":
