@@ -128,7 +128,7 @@ def test_the_episodes_of_two_units_never_share_a_batch(chat_model, tmp_path):
     plain = recipe_learner(recipe, recipe_policy(recipe), 0, None, {})
     learner = make_private(plain, recipe, 0, tmp_path, "run")
     learner.sum_clipped([0, 1, 2])
-    assert len(learner.skill.load_toolkit()._busy) == 2
+    assert len(learner.skill.load_toolkit()._idle[""]) == 2  # the pool grows to the largest batch
 
 
 def test_a_step_is_not_determined_by_the_seed_and_leaves_a_alone(build):
