@@ -70,6 +70,12 @@ class LearningMonitor:
             self.warn_once(
                 "budget", f"warning: an agent's privacy budget is spent; from round {round} it only receives"
             )
+        if metrics.get("step/undone"):
+            self.warn_once(
+                "undone",
+                f"note: an agent's steps in round {round} blew up its loss, and were shortened; if `step/undone` "
+                "shows this often, lower learner.learning_rate",
+            )
         if metrics.get("proposals/accepted") == 0:
             self.warn_once("labels", f"note: no proposal passed the label check in round {round}")
         if metrics.get("selfplay/share", 1.0) < 1:

@@ -35,7 +35,7 @@ DIRECT, FALLBACK = "direct/", "fallback/"  # `clients/transport/peer_to_peer.py`
 MAX_DIRECT = 1 << 40  # most bytes that an agent may report from one sender at once
 MAX_HELD_OUT = 10**9  # rows of one skill
 _AVERAGED_GROUPS = {
-    "train": (*REWARD_PREFIXES, "sampled/", "shapes/", "privacy/", "solutions/"),
+    "train": (*REWARD_PREFIXES, "sampled/", "shapes/", "privacy/", "solutions/", "step/"),
     "evaluate": ("accuracy_field/", "completions/", "audit/", "accuracy_cohort/"),
 }
 

@@ -376,6 +376,8 @@ class Agent(BaseAgent):
         self.shared = report.shared
         self._attempts = report.attempts
         options = self.recipe.learner
+        if not options.prompts:
+            return {"num-examples": float(steps * getattr(options, "supervised", 0))}
         return {
             "num-examples": float(steps * options.prompts * options.samples),
             "reward": report.reward,

@@ -127,15 +127,16 @@ class BaseAgent:
     def record(self, report: LearnReport) -> None:
         """Add a learner's report to the metrics."""
         self.metrics |= {f"reward/{skill}": value for skill, value in report.rewards.items()}
-        self.metrics |= {
-            "reward/local": report.reward,
-            "loss": report.loss,
-            "kl": report.kl,
-            "grad_norm": report.grad_norm,
-            "tokens": float(report.tokens),
-            "zero_advantage": report.zero_advantage,
-            "mismatch": report.mismatch,
-        }
+        self.metrics["grad_norm"] = report.grad_norm
+        if self.recipe.learner.prompts:
+            self.metrics |= {
+                "reward/local": report.reward,
+                "loss": report.loss,
+                "kl": report.kl,
+                "tokens": float(report.tokens),
+                "zero_advantage": report.zero_advantage,
+                "mismatch": report.mismatch,
+            }
         self.metrics |= {f"seconds/{part}": value for part, value in report.seconds.items()} | report.figures
 
     def repeated(self, round: int) -> Report | None:

@@ -25,6 +25,7 @@ from symphony_fl.learning.rl.supervised import measure_loss
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.reward_functions import clean_metric_name
+from symphony_fl.metrics.validation import LOSS_ROWS
 from symphony_fl.storage.completions import Completion
 
 BATCH = 256
@@ -153,7 +154,8 @@ def answer_tasks(
             )
         )
         take_reward_metrics(recipe.tasks.skills)  # they would count towards the next training round
-        targets = [chosen[index] for index in sorted(answers)] if with_loss else []
+        stride = math.ceil(len(tasks) / max(LOSS_ROWS, recipe.tasks.validation * len(recipe.tasks.rows))) or 1
+        targets = [chosen[index] for index in sorted(answers)[::stride]] if with_loss else []
         return {
             "answers": [(indices[index], astuple(answer)) for index, answer in answers.items()],
             "skips": skips,

@@ -57,6 +57,7 @@ from symphony_fl.exchange.selection.density import (
 from symphony_fl.exchange.selection.selection import SELECTIONS, Selection, build_selection
 from symphony_fl.exchange.topology import TOPOLOGIES, Topology, build_topology
 from symphony_fl.learning.prompts.role_check import TemplateCheck
+from symphony_fl.learning.rl.step_sizes import WHITENED_GAIN
 from symphony_fl.learning.skills import (
     SKILLS,
     SkillError,
@@ -335,4 +336,5 @@ def largest_step(recipe: Recipe) -> float:
     options = recipe.learner
     if not isinstance(options, GRPOOptions | TRLOptions):
         return 1.0
-    return options.learning_rate * max(1, options.steps) * options.inner_epochs
+    gain = WHITENED_GAIN if getattr(options, "optimizer", "") == "whitened" else 1
+    return gain * options.learning_rate * max(1, options.steps) * options.inner_epochs

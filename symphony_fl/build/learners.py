@@ -76,6 +76,7 @@ def recipe_policy(recipe: Recipe, agent: int = 0, resources: Resources | None = 
         adapter.alpha,
         adapter.targets[0] if adapter.targets == ["all-linear"] else tuple(adapter.targets),
         revision=model.revision,
+        layers=adapter.layers,
     )
 
 
@@ -154,7 +155,8 @@ def start_name(recipe: Recipe, agent: int = 0) -> str:
     task_settings = [recipe.seed, recipe.tasks.skills]
     settings = [learner.beta1, learner.beta2, learner.weight_decay, learner.max_grad_norm]
     sampling = [learner.max_new_tokens, learner.temperature]
-    adapter = recipe.adapter.model_dump(exclude={"ranks"}) | {"rank": agent_rank(recipe, agent)}
+    adapter = dump_stable(recipe.adapter) | {"rank": agent_rank(recipe, agent)}
+    del adapter["ranks"]
     model = [dump_stable(recipe.model), adapter]
     text = json.dumps([bootstrap, task_settings, settings, sampling, model], sort_keys=True)
     return f"start-{hashlib.sha256(text.encode()).hexdigest()[:12]}"

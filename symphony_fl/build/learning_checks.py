@@ -27,10 +27,19 @@ def check_grpo_options(recipe: Recipe) -> None:
     """Raise RecipeError for an option of the built-in learner that this run would ignore."""
     if not isinstance(learner := recipe.learner, GRPOOptions):
         return
+    _check_unsampled(recipe, learner)
+    if learner.optimizer == "whitened" and recipe.adapter.kind == "lora_sb":
+        raise RecipeError("learner.optimizer = 'whitened': needs adapter.kind 'lora' or 'lora_fa'")
     changed = learner.model_dump(exclude_defaults=True)
     proposes = isinstance(recipe.selfplay, SelfPlayOptions) and not recipe.tasks.rows
     for is_ignored, names, condition in (
         (not learner.kl, ("kl_correction", "kl_reference"), "unless learner.kl is above 0"),
+        (not learner.prompts, ("kl", "supervise"), "with learner.prompts=0"),
+        (
+            proposes or recipe.privacy.epsilon or recipe.strategy.name == "centralized",
+            ("optimizer", "backtrack"),
+            "in a private or centralized run, or on self-play without tasks.rows",
+        ),
         (not learner.supervised, ("supervise",), "unless learner.supervised is above 0"),
         (
             not any(rows.has_tools for rows in recipe.tasks.rows),
@@ -47,6 +56,20 @@ def check_grpo_options(recipe: Recipe) -> None:
         for name in names:
             if is_ignored and name in changed:
                 raise RecipeError(f"learner.{name} = {changed[name]!r}: has no effect {condition}")
+
+
+def _check_unsampled(recipe: Recipe, learner: GRPOOptions) -> None:
+    """Raise RecipeError if a run without sampling has no targets, or a component that needs samples."""
+    if learner.prompts:
+        return
+    for is_needed, condition in (
+        (not learner.supervised, "unless learner.supervised is above 0"),
+        (len(recipe.tasks.rows) < len(recipe.tasks.skills), "for skills outside tasks.rows"),
+        (isinstance(recipe.selfplay, SelfPlayOptions), f"for selfplay = {recipe.selfplay.name!r}"),
+        (isinstance(recipe.reward, SharedRewardOptions), "for reward = 'shared'"),
+    ):
+        if is_needed:
+            raise RecipeError(f"learner.prompts = 0: must be at least 1 {condition}")
 
 
 def check_memory(recipe: Recipe) -> None:

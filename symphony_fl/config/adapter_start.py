@@ -41,7 +41,7 @@ def check_start(recipe: Recipe) -> None:
     The server of a network may not have had the adapter. Version 1 runs resume with the settings they ran with.
     """
     if recipe.version > 1:
-        _find_changes(recipe.adapter, ("rank", "alpha", "targets"))
+        _find_changes(recipe.adapter, ("rank", "alpha", "targets", "layers"))
 
 
 def _find_changes(options: AdapterOptions, explicit: Collection[str]) -> dict[str, Any]:
@@ -88,8 +88,12 @@ def _compare(options: AdapterOptions, start: Path, explicit: Collection[str]) ->
         changes["rank"] = saved.rank
     if not math.isclose(saved.alpha, options.alpha):
         changes["alpha"] = saved.alpha
+    trained = _read_run_adapter(folders[0])
+    layers = trained.get("layers", 0)
+    if trained and layers != options.layers:
+        changes["layers"] = layers
     if options.targets == _ALL_LINEAR:  # only the model can tell; `load_adapter` checks the shapes
-        fits = "targets" in explicit or _read_run_targets(folders[0]) == _ALL_LINEAR
+        fits = "targets" in explicit or trained.get("targets") == _ALL_LINEAR
     else:
         fits = saved.matches_targets(options.targets)
     if saved.targets and not fits:
@@ -97,9 +101,9 @@ def _compare(options: AdapterOptions, start: Path, explicit: Collection[str]) ->
     return changes
 
 
-def _read_run_targets(adapter: Path) -> object:
-    """Return `adapter.targets` of the run that holds this adapter, if any."""
+def _read_run_adapter(adapter: Path) -> dict[str, Any]:
+    """Return the `adapter` section of the run that holds this adapter; empty without one."""
     with suppress(OSError, ValueError, LookupError, TypeError):
         if adapter.match("agents/*/adapter"):
-            return json.loads((adapter.parents[2] / "recipe.json").read_bytes())["adapter"]["targets"]
-    return None
+            return dict(json.loads((adapter.parents[2] / "recipe.json").read_bytes())["adapter"])
+    return {}

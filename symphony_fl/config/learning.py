@@ -41,10 +41,11 @@ class AdapterOptions(Options):
     )
     alpha: float = option(16.0, "LoRA alpha; the adapter is scaled by alpha / r", above=0)
     targets: list[str] = option(["all-linear"], "names of the adapted modules, or all-linear")
+    layers: int = option(0, "number of last layers that are adapted, at most; 0: all", low=0, high=1024)
     start: str = option(
         "",
         "initial adapter: absolute path of a PEFT adapter, or of a finished run whose adapters are averaged; rank, "
-        "alpha and targets are read from it; run:NAME: the adapter that the devices hold from that run; "
+        "alpha, targets and layers are read from it; run:NAME: the adapter that the devices hold from that run; "
         "empty: a new adapter",
     )
 
@@ -89,6 +90,13 @@ class GRPOOptions(LearnerOptions):
     """Built-in GRPO loop, optimized for many short rounds."""
 
     name: Literal["grpo"] = "grpo"
+    prompts: int = option(16, "tasks per step that are sampled; 0: only learner.supervised", low=0)
+    optimizer: Literal["adamw", "whitened"] = option(
+        "adamw", "whitened: orthogonalized momentum that damps the directions common to all tokens"
+    )
+    backtrack: bool = option(
+        False, "undo a round's change that blows up the loss, and retry it at half the length"
+    )
     ratio: Literal["clipped", "truncated", "none"] = option(
         "clipped",
         "importance ratio for off-policy tokens: clipped as in PPO, truncated at ratio_cap, or none",

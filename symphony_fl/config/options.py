@@ -261,7 +261,7 @@ class Recipe(Options):
         return self.stored_identity or _hash_values(
             {
                 "model": [first, *others] if others else first,
-                "adapter": self.adapter.model_dump(include={"kind", "rank", "ranks", "alpha", "targets"}),
+                "adapter": {key: value for key, value in dump_stable(self.adapter).items() if key != "start"},
                 "exchange": dump_stable(self.exchange),
                 "seed": self.seed,
                 "skills": self.tasks.skills,

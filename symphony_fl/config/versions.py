@@ -19,6 +19,7 @@ from symphony_fl.config.cohorts import CohortModel, CohortOptions
 from symphony_fl.config.exchange import EpidemicOptions, ExchangeOptions, TreeOptions
 from symphony_fl.config.layers import chosen, is_section
 from symphony_fl.config.learning import (
+    AdapterOptions,
     CellsOptions,
     GRPOOptions,
     ModelOptions,
@@ -39,7 +40,10 @@ VERSION = VERSIONS["recipe.json"]
 # Append only: stored digests depend on these values.
 ADDED: dict[type[Options], dict[str, Any]] = {
     ModelOptions: {"revision": ""},
+    AdapterOptions: {"layers": 0},
     GRPOOptions: {
+        "optimizer": "adamw",
+        "backtrack": False,
         "supervised": 0,
         "supervised_weight": 1.0,
         "adjust_logits": False,

@@ -60,11 +60,15 @@ def _read_tensors(file: Path) -> dict[str, np.ndarray]:
         raise ModelError(f"{file}: unreadable: {error}") from None
     tensors = {}
     for name, entry in entries:
-        if entry["dtype"] == "BF16":  # the upper half of a float32; NumPy has no such type
-            values = (np.frombuffer(entry["data"], "<u2").astype(np.uint32) << 16).view(np.float32)
-        elif entry["dtype"] in _DTYPES:
-            values = np.frombuffer(entry["data"], _DTYPES[entry["dtype"]])
-        else:
+        values = decode_floats(entry["data"], entry["dtype"])
+        if values is None:
             raise ModelError(f"{file}: {name} is {entry['dtype']}; save it as float32, bfloat16 or float16")
         tensors[name] = values.reshape(entry["shape"])
     return tensors
+
+
+def decode_floats(data: bytes, dtype: str) -> np.ndarray | None:
+    """Decode the bytes of a safetensors type; None unless it is a float of 16, 32 or 64 bits."""
+    if dtype == "BF16":  # the upper half of a float32; NumPy has no such type
+        return (np.frombuffer(data, "<u2").astype(np.uint32) << 16).view(np.float32)
+    return np.frombuffer(data, _DTYPES[dtype]) if dtype in _DTYPES else None

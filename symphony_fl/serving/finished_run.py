@@ -179,6 +179,7 @@ def load_policy(recipe: Recipe, adapter: Path, placement: Resources) -> Policy:
         alpha,
         recipe.adapter.targets,  # PEFT rewrites the saved ones for experts and multimodal models
         revision=model.revision,
+        layers=recipe.adapter.layers,
     )
     policy.set(load_adapter(adapter, policy.layout))
     return policy

@@ -31,7 +31,7 @@ class Start:
         """The values of a recipe's `adapter` section that initialize a new run from this adapter."""
         if not self.is_on_devices or self.recipe is None:
             return {"start": str(self.folder)}
-        shape = self.recipe.adapter.model_dump(include={"rank", "alpha", "targets"})
+        shape = self.recipe.adapter.model_dump(include={"rank", "alpha", "targets", "layers"})
         return shape | {"start": f"run:{read_run_name(self.folder)}"}
 
     @property

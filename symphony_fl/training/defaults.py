@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from symphony_fl.build.sources import Values
-from symphony_fl.training.adjustments import exchange, noise, sampling, scale, task, validation
+from symphony_fl.training.adjustments import exchange, noise, sampling, scale, targets, task, validation
 from symphony_fl.training.choices import Choice, ExplainedValues
 from symphony_fl.training.draft import Draft
 from symphony_fl.training.facts import Facts
@@ -27,6 +27,8 @@ _GENERAL: tuple[Adjustment, ...] = (
     sampling.choose_order,
     task.choose_source_defaults,
     task.choose_proposer_start,
+    targets.drop_sampling,
+    targets.choose_optimizer,
     scale.scale_learner,
     sampling.drop_idle_selectors,
     exchange.drop_unread_sections,

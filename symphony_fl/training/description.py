@@ -38,6 +38,9 @@ def describe_plan(recipe: Recipe, model: TextModel, length: str, remarks: Sequen
         "exchange": _describe_exchange(recipe),
         "self-play": getattr(recipe.selfplay, "summary", "on"),
     }
+    if not learner.prompts:
+        rows_per_step = counted(getattr(learner, "supervised", 0), "supervised row")
+        settings["step"] = f"{rows_per_step} without sampling, learning rate {learner.learning_rate:g}"
     if recipe.privacy.epsilon:
         method = "supervised" if getattr(learner, "supervised", 0) else f"{learner.samples} samples each"
         settings["step"] = (
@@ -46,6 +49,10 @@ def describe_plan(recipe: Recipe, model: TextModel, length: str, remarks: Sequen
         settings["self-play"] = "off"
     if warmup := getattr(learner, "warmup", 0):
         settings["step"] += f" after {counted(warmup, 'warm-up step')}"
+    if getattr(learner, "optimizer", "") == "whitened":
+        settings["step"] += ", whitened"
+    if recipe.adapter.layers:
+        settings["step"] += f", on the last {counted(recipe.adapter.layers, 'layer')}"
     if learner.kl:
         settings["step"] += f", KL weight {learner.kl:g}"
     if penalty := getattr(learner, "truncation_penalty", 0):

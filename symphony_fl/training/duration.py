@@ -32,6 +32,7 @@ from symphony_fl.learning.model.memory_budget import CPU_PASS_BYTES, EFFICIENT_C
 from symphony_fl.learning.model.model_check import chosen_device
 from symphony_fl.learning.model.model_metadata import read_model_metadata
 from symphony_fl.learning.privacy.pass_size import count_sampled_units, fit_records
+from symphony_fl.metrics.validation import LOSS_ROWS
 from symphony_fl.training.scaling import count_parameters
 
 if TYPE_CHECKING:
@@ -136,14 +137,15 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
     supervised = getattr(learner, "supervised", 0)
     group = (learner.prompts, learner.samples)
     reference = train(*group) / TRAINING_COST if learner.kl else 0.0
-    update = train(*group) + reference + train(supervised)
-    agent = learner.steps * (sample(*group) + learner.inner_epochs * update)
+    update = _estimate_pass_share(recipe) * (train(*group) + train(supervised)) + reference
+    sampling = sample(*group) if learner.prompts else 0.0
+    agent = learner.steps * (sampling + learner.inner_epochs * update)
     if recipe.privacy.epsilon:
         agent = learner.steps * _estimate_private_step(recipe, costs)
     if getattr(learner, "supervise", "") == "unsolved":
         agent += learner.steps * sample(supervised)
     held_out = len(held_out_tasks(recipe))
-    fixed = START_SECONDS + (2 + recipe.has_targets) * evaluate(held_out)
+    fixed = START_SECONDS + 2 * evaluate(held_out) + recipe.has_targets * evaluate(min(held_out, LOSS_ROWS))
     fixed += bool(recipe.privacy.whiten) * WHITENING_ROWS * sample(1) + recipe.privacy.warm_start * train(
         WARM_BATCH
     )
@@ -166,6 +168,14 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
         -(-recipe.agents // workers) * (agent + MESSAGE_SECONDS),
         evaluate(rows) * (2 if supervised else 1),
     )
+
+
+def _estimate_pass_share(recipe: Recipe) -> float:
+    """Return the cost of a training pass that ends at the first adapted layer, relative to a whole one."""
+    shape = read_model_shape(recipe) if recipe.adapter.layers else None
+    if shape is None:
+        return 1.0
+    return (1 + (TRAINING_COST - 1) * min(1, recipe.adapter.layers / shape.layers)) / TRAINING_COST
 
 
 def _estimate_private_step(recipe: Recipe, costs: Costs) -> float:

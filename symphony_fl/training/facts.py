@@ -33,6 +33,7 @@ class Facts:
     scale: ModelScale
     epochs: float | None
     minutes: float | None
+    has_other_models: bool = False
 
     @property
     def asked(self) -> Recipe:

@@ -62,12 +62,13 @@ def plan_training(request: TrainRequest, report: Report) -> Recipe:
         return _plan_run(public, location, report)
 
 
-def _plan_run(arguments: Arguments, location: Values, report: Report) -> Recipe:
+def _plan_run(arguments: Arguments, location: Values, report: Report, *, is_cohort: bool = False) -> Recipe:
     """Plan and report a run on the arguments' data. The row options `location` replace that data in the result."""
     request = arguments.request
     source = arguments.source
     plan, base, overrides = _read_inputs(arguments, report)
     facts = collect_facts(source, plan, request.epochs, request.minutes)
+    facts = replace(facts, has_other_models=is_cohort or bool(request.other_models))
     draft = choose_defaults(facts, Draft(base, overrides))
     if request.other_models:
         others = [_plan_alone(arguments, name, report) for name in request.other_models]
@@ -131,7 +132,7 @@ def _plan_alone(arguments: Arguments, model: str, report: Report) -> Recipe:
         overrides=[item for item in arguments.overrides if not item.startswith(first_only)],
         start=None,
     )
-    return _plan_run(alone, {}, lambda line: None)
+    return _plan_run(alone, {}, lambda line: None, is_cohort=True)
 
 
 def _read_inputs(arguments: Arguments, report: Report) -> tuple[PlanContext, Values, list[str]]:

@@ -18,7 +18,8 @@ import gc
 import logging
 import math
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -39,6 +40,7 @@ from symphony_fl.learning.model.layer_adapters import (
     save_adapters,
 )
 from symphony_fl.learning.model.model_check import ALL_LINEAR, check_adapter
+from symphony_fl.learning.model.observation import Observer, observe_modules
 from symphony_fl.learning.model.packed_linear import release_packed_weights
 
 if TYPE_CHECKING:
@@ -77,18 +79,23 @@ class Policy:
         targets: str | tuple[str, ...] = "all-linear",
         dropout: float = 0.0,
         plain: bool = True,
+        layers: int = 0,
     ) -> None:
-        """Attach an adapter. ``plain=False`` forces transformers' modules instead of the plain forward pass."""
+        """Attach an adapter. ``plain=False`` forces transformers' modules instead of the plain forward pass.
+
+        ``layers`` above 0 adapts only that many of the last layers.
+        """
         check_adapter(kind, rank, alpha, targets)
         self.base = base
         self.kind = kind
         self.alpha = alpha
         self._settings = AdapterSettings(
-            kind, rank, alpha, ALL_LINEAR if targets == (ALL_LINEAR,) else targets, dropout
+            kind, rank, alpha, ALL_LINEAR if targets == (ALL_LINEAR,) else targets, dropout, layers
         )
         self._adapters: dict[str, LayerAdapter] | None = None
         self._modules: PeftModel | None = None
         self._adapter_is_on = True
+        self._observer: Observer | None = None
         with torch.random.fork_rng(devices=[]):  # A is drawn from the global generator
             if plain and base.weights is not None:
                 self._adapters = layer_adapters(base.weights, self._settings)
@@ -139,14 +146,33 @@ class Policy:
         if self._adapters is not None:
             assert self.base.weights is not None
             adapters = factors(self._adapters, self._settings) if self._adapter_is_on else {}
-            return LlamaForward(self.base.weights.with_adapters(adapters))
+            return LlamaForward(replace(self.base.weights.with_adapters(adapters), observer=self._observer))
         from symphony_fl.learning.model.modules.module_forward import ModuleForward, llama_of
 
         if self.modules_because is None:
-            return LlamaForward(llama_of(self.model))
+            return LlamaForward(replace(llama_of(self.model), observer=self._observer))
         for name, module in self.model.named_modules():
             module.training = train and ".lora_dropout" in name
         return ModuleForward(self.model)
+
+    @contextmanager
+    def observe(self, observer: Observer) -> Iterator[None]:
+        """Show the passes that start inside the context to `observer`."""
+        self._observer = observer
+        try:
+            with observe_modules(observer, self.model) if self.modules_because else nullcontext():
+                yield
+        finally:
+            self._observer = None
+
+    def list_linear_factors(self) -> frozenset[torch.nn.Parameter]:
+        """Return the trained factors that are linear layers of every token: no cores, experts or routers."""
+        linear = frozenset(one for name, one in self._trained.items() if name.endswith(".weight"))
+        if self.modules_because is None:
+            return linear
+        from symphony_fl.learning.model.modules.record_gradients import list_routed_parameters
+
+        return linear - list_routed_parameters(self.model)
 
     @contextmanager
     def without_adapter(self) -> Iterator[None]:
@@ -315,13 +341,16 @@ def get_policy(
     dropout: float = 0.0,
     *,
     revision: str = "",
+    layers: int = 0,
 ) -> Policy:
     """Return the policy for these settings, cached per process. Agents swap their adapters in and out of it."""
     targets = targets if isinstance(targets, str) else tuple(targets)
-    key = (name, quantization, dtype, device, kind, rank, alpha, targets, dropout, revision)
+    key = (name, quantization, dtype, device, kind, rank, alpha, targets, dropout, revision, layers)
     if key not in _policies:
         base = load_base(name, quantization=quantization, dtype=dtype, device=device, revision=revision)
-        _policies[key] = Policy(base, kind=kind, rank=rank, alpha=alpha, targets=targets, dropout=dropout)
+        _policies[key] = Policy(
+            base, kind=kind, rank=rank, alpha=alpha, targets=targets, dropout=dropout, layers=layers
+        )
     return _policies[key]
 
 

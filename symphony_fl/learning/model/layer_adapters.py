@@ -14,6 +14,7 @@ import torch
 from safetensors.torch import save_file
 
 from symphony_fl.learning.model.core_adapter import CoredB, check_core
+from symphony_fl.learning.model.layer_names import find_layer, list_layer_numbers
 from symphony_fl.learning.model.llama_forward import Factors
 from symphony_fl.learning.model.llama_weights import LlamaWeights
 from symphony_fl.learning.model.model_check import ALL_LINEAR
@@ -31,6 +32,7 @@ class AdapterSettings:
     alpha: float
     targets: str | tuple[str, ...]
     dropout: float
+    layers: int = 0  # the last ones; 0: all
 
     @property
     def scale(self) -> float:
@@ -63,8 +65,9 @@ def layer_adapters(weights: LlamaWeights, settings: AdapterSettings) -> dict[str
     if settings.dropout or not targets:
         return None
     adapters = {}
+    layers = range(weights.layers)[-settings.layers :]
     for name in weights.projections:
-        if name.rpartition(".")[2] in targets:
+        if name.rpartition(".")[2] in targets and find_layer(name) in layers:
             rows, columns = weights.tensors[f"{name}.weight"].shape
             if settings.kind == "lora_sb":
                 check_core(name, rows, columns, settings.rank)
@@ -126,6 +129,8 @@ def save_adapters(
         "target_modules": sorted({layer.rpartition(".")[2] for layer in adapters}),
         "task_type": "CAUSAL_LM",
     }
+    if settings.layers:
+        config["layers_to_transform"] = list_layer_numbers(adapters)
     if revision:
         config["revision"] = revision
     (folder / "adapter_config.json").write_text(json.dumps(config, indent=2, sort_keys=True))

@@ -24,6 +24,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from itertools import accumulate
 from typing import Any, NamedTuple
 
 import torch
@@ -32,6 +33,7 @@ from torch.nn.functional import embedding, linear, scaled_dot_product_attention,
 from symphony_fl.learning.model.heap import checkpoint_layer, trim_heap
 from symphony_fl.learning.model.key_values import ForkingKeyValues, KeyValues
 from symphony_fl.learning.model.memory_budget import QUERY_BLOCK
+from symphony_fl.learning.model.observation import Observer, Site, observe_sites
 from symphony_fl.learning.model.packed_linear import apply_linear
 
 PACKED_FROM = 256
@@ -70,6 +72,7 @@ class Projection:
     weight: torch.Tensor
     a: torch.Tensor | None = None
     b: torch.Tensor | None = None
+    sites: tuple[Site, ...] = field(default=(), kw_only=True)
 
     def __call__(self, x: torch.Tensor) -> torch.Tensor:
         if self.a is None or not torch.is_grad_enabled():
@@ -123,10 +126,18 @@ class Llama:
     packs: bool = True  # whether padding may be dropped
     adapter_parameters: int = 0
     multipliers: Multipliers = field(default_factory=Multipliers)
+    observer: Observer | None = None
+
+    def apply(self, projection: Projection, x: torch.Tensor) -> torch.Tensor:
+        """Compute a projection, and show it to the observer."""
+        y = projection(x)
+        if self.observer and y.requires_grad:
+            observe_sites(self.observer, projection.sites, x, y)
+        return y
 
     def project(self, states: torch.Tensor) -> torch.Tensor:
         """Return the logits [..., V] of final states [..., hidden]."""
-        return self.head(_scale(states, self.multipliers.logits))
+        return self.apply(self.head, _scale(states, self.multipliers.logits))
 
     @property
     def is_wide(self) -> bool:
@@ -175,12 +186,18 @@ def side_by_side(parts: Sequence[tuple[torch.Tensor, Factors | None]]) -> Projec
             for part, adapter in parts
         ]
         b = torch.block_diag(*blocks)  # type: ignore[no-untyped-call]
+    ends = accumulate(map(len, weights))
+    sites = tuple(
+        Site(adapter.a, adapter.b, slice(end - len(part), end))
+        for (part, adapter), end in zip(parts, ends, strict=True)
+        if adapter is not None
+    )
     if min(weights[0].shape) >= PACKED_FROM:
-        return UnfoldedProjection(weights[0], a, b, tuple(weights[1:]))
+        return UnfoldedProjection(weights[0], a, b, tuple(weights[1:]), sites=sites)
     weight = weights[0] if len(parts) == 1 else torch.cat(weights)
     if a is None or b is None:
         return Projection(weight)
-    return Projection(torch.addmm(weight, b.detach(), a.detach()), a, b)
+    return Projection(torch.addmm(weight, b.detach(), a.detach()), a, b, sites=sites)
 
 
 def llama_states(
@@ -246,12 +263,14 @@ def _run_layers(
 
     def apply_layer(x: torch.Tensor, layer_index: int) -> torch.Tensor:
         layer = llama.layers[layer_index]
-        qkv = tokens.padded(layer.qkv(_apply_rms_norm(x, layer.attention_norm, llama.eps)))
-        attended = layer.out(
-            tokens.packed(_compute_attention(llama, qkv, rotation, bias, cache, layer_index))
+        qkv = tokens.padded(llama.apply(layer.qkv, _apply_rms_norm(x, layer.attention_norm, llama.eps)))
+        attended = llama.apply(
+            layer.out, tokens.packed(_compute_attention(llama, qkv, rotation, bias, cache, layer_index))
         )
         x = torch.add(x, attended, alpha=llama.multipliers.residual)
-        gated = _project_gated(layer.down, layer.gate_up(_apply_rms_norm(x, layer.mlp_norm, llama.eps)))
+        gated = _project_gated(
+            llama, layer.down, llama.apply(layer.gate_up, _apply_rms_norm(x, layer.mlp_norm, llama.eps))
+        )
         return torch.add(x, gated, alpha=llama.multipliers.residual)
 
     for layer_index in range(len(llama.layers)):
@@ -261,13 +280,16 @@ def _run_layers(
     return tokens, x
 
 
-def _project_gated(down: Projection, gate_up: torch.Tensor) -> torch.Tensor:
+def _project_gated(llama: Llama, down: Projection, gate_up: torch.Tensor) -> torch.Tensor:
     """Compute the SwiGLU output down(silu(gate) * up) from the concatenated gate and up activations."""
     if isinstance(down, UnfoldedProjection) and gate_up.requires_grad:
         result: torch.Tensor = _GatedLinear.apply(gate_up, down.weight, down.a, down.b)  # type: ignore[no-untyped-call]
+        if llama.observer:
+            gate, up = gate_up.detach().chunk(2, dim=-1)
+            observe_sites(llama.observer, down.sites, silu(gate).mul_(up), result)
         return result
     gate, up = gate_up.chunk(2, dim=-1)
-    return down(silu(gate) * up)
+    return llama.apply(down, silu(gate) * up)
 
 
 def _scale(x: torch.Tensor, factor: float) -> torch.Tensor:

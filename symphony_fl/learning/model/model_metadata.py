@@ -7,7 +7,8 @@ import logging
 import math
 import re
 import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
@@ -70,6 +71,11 @@ class ModelMetadata:
     def parameters(self) -> int:
         """Number of stored weights."""
         return sum(map(math.prod, self._unpack_shapes().values()))
+
+    @property
+    def has_experts(self) -> bool:
+        """Whether the model is a mixture of experts."""
+        return any("expert" in name or "_moe." in name for name in self.shapes)
 
     @property
     def is_4bit(self) -> bool:
@@ -165,35 +171,59 @@ def is_stored_in_4bit(name: str, revision: str) -> bool:
 @lru_cache(maxsize=8)
 def _read_metadata(name: str, revision: str) -> ModelMetadata:
     """Read a shipped, plug-in, local or hub model's metadata, cached. If the hub gives no shapes, assume a Llama."""
-    if name == "smollm2":
-        name = smollm2.REPOSITORY
-        revision = smollm2.REVISION
-    for packed in list_shipped().values():
-        if packed.stem.rpartition("-")[0] == name:
-            with tempfile.TemporaryDirectory() as unpacked:
-                unpack(packed.read_text("ascii"), Path(unpacked))
-                return _read_folder(Path(unpacked))
-    if name in registry.items("models"):
-        name = get_plugin_folder(name)
-    if looks_like_folder(name):
-        return _read_folder(Path(name).expanduser())
-    from huggingface_hub import try_to_load_from_cache
-
-    cached = try_to_load_from_cache(name, CONFIG, revision=revision or None)
-    folder = (
-        Path(cached).parent if isinstance(cached, str) else hub_folder(name, revision or "main", [CONFIG])
-    )
-    local = _read_folder(folder)
-    shapes = local.shapes or _fetch_shapes(name, revision)
+    name, revision = resolve_alias(name, revision)
+    with open_model_folder(name, revision) as folder:
+        local = _read_folder(folder)
+    if local.shapes or looks_like_folder(name):
+        return local
+    shapes = _fetch_shapes(name, revision)
     return ModelMetadata(local.config, shapes) if shapes else ModelMetadata.assume_llama(local.config)
+
+
+def resolve_alias(name: str, revision: str) -> tuple[str, str]:
+    """Return the repository or folder behind a short name, and its revision."""
+    if name == "smollm2":
+        return smollm2.REPOSITORY, smollm2.REVISION
+    if _find_shipped(name) is None and name in registry.items("models"):
+        return get_plugin_folder(name), revision
+    return name, revision
+
+
+def _find_shipped(name: str) -> Path | None:
+    return next(
+        (packed for packed in list_shipped().values() if packed.stem.rpartition("-")[0] == name), None
+    )
+
+
+@contextmanager
+def open_model_folder(name: str, revision: str) -> Iterator[Path]:
+    """Yield a folder with the model's configuration, and with its weights if they are on this machine."""
+    if packed := _find_shipped(name):
+        with tempfile.TemporaryDirectory() as unpacked:
+            unpack(packed.read_text("ascii"), Path(unpacked))
+            yield Path(unpacked)
+    elif looks_like_folder(name):
+        yield Path(name).expanduser()
+    else:
+        from huggingface_hub import try_to_load_from_cache
+
+        cached = try_to_load_from_cache(name, CONFIG, revision=revision or None)
+        yield (
+            Path(cached).parent if isinstance(cached, str) else hub_folder(name, revision or "main", [CONFIG])
+        )
+
+
+def list_weight_files(folder: Path) -> list[str]:
+    """Return the sorted names of the safetensors files that a model's folder should hold."""
+    index = folder / "model.safetensors.index.json"
+    if index.is_file():
+        return sorted(set(json.loads(index.read_bytes())["weight_map"].values()))
+    return ["model.safetensors"]
 
 
 def _read_folder(folder: Path) -> ModelMetadata:
     """Read config.json and the safetensors headers. The shapes are empty if any weight file is missing."""
-    index = folder / "model.safetensors.index.json"
-    files = {"model.safetensors"}
-    if index.is_file():
-        files = set(json.loads(index.read_bytes())["weight_map"].values())
+    files = list_weight_files(folder)
     shapes: dict[str, list[int]] = {}
     if all((folder / file).is_file() for file in files):
         for file in files:

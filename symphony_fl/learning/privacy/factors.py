@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
 import torch
 
 from symphony_fl.learning.model.adapters import Policy, is_trained
+from symphony_fl.learning.model.layer_names import find_layer, list_layer_numbers
 
 
 def select_factors(policy: Policy, share: float) -> list[torch.nn.Parameter]:
     """Return the B factors of the last `share` of the layers, and those outside any layer."""
     named = dict(zip(policy.layout.names, policy.parameters(), strict=True))
-    layers = {name: int(match[1]) for name in named if (match := re.search(r"\.(\d+)\.", name))}
-    numbers = sorted(set(layers.values()))
+    numbers = list_layer_numbers(named)
     frozen = numbers[: -max(1, round(share * len(numbers)))]
-    return [named[name] for name in named if is_trained("lora_fa", name) and layers.get(name) not in frozen]
+    return [named[name] for name in named if is_trained("lora_fa", name) and find_layer(name) not in frozen]
 
 
 def drop_routed_factors(policy: Policy, factors: list[torch.nn.Parameter]) -> list[torch.nn.Parameter]:

@@ -55,14 +55,7 @@ class AdamW:
         updated: list[torch.Tensor] = [
             parameter for parameter in self._parameters if parameter.grad is not None
         ]
-        for parameter in updated:
-            if parameter not in self.state:
-                self.state[parameter] = {
-                    "step": torch.zeros((), dtype=torch.float32, device=parameter.device),
-                    "exp_avg": torch.zeros_like(parameter),
-                    "exp_avg_sq": torch.zeros_like(parameter),
-                }
-        states = [self.state[parameter] for parameter in updated]
+        states = list(map(self._prepare_state, updated))
         adamw(
             updated,
             [parameter.grad for parameter in updated if parameter.grad is not None],
@@ -79,6 +72,16 @@ class AdamW:
             weight_decay=self._weight_decay,
             eps=_EPS,
         )
+
+    def _prepare_state(self, parameter: torch.Tensor) -> dict[str, Any]:
+        """Return a parameter's state, which starts at zero."""
+        if parameter not in self.state:
+            self.state[parameter] = {
+                "step": torch.zeros((), dtype=torch.float32, device=parameter.device),
+                "exp_avg": torch.zeros_like(parameter),
+                "exp_avg_sq": torch.zeros_like(parameter),
+            }
+        return self.state[parameter]
 
 
 class Stateful(Protocol):

@@ -34,6 +34,7 @@ import torch
 from symphony_fl.learning.environments.episode import measure_episodes, release_episodes
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.report import LearnReport, Meter
+from symphony_fl.learning.rl.backtracking import CHECKED_ROWS, backtrack, measure_best_samples
 from symphony_fl.learning.rl.batches import Anchor, Scored
 from symphony_fl.learning.rl.exploration import sample_with_detours, select_groups
 from symphony_fl.learning.rl.grpo_loss import compute_likelihood_weights, group_advantages, mixed_advantages
@@ -111,7 +112,8 @@ class GRPO:
         self.sampler = sampler
         self.settings = settings
         self.seed = seed
-        self.gradient = PolicyGradient(policy, settings)
+        self.gradient = PolicyGradient(policy, settings, whiten=settings.optimizer == "whitened")
+        self._measure_step: Callable[[], float] | None = None  # a loss that the last step should have lowered
 
     def improve(self, round: int, steps: int) -> LearnReport:
         """Train the adapter for one round of ``steps`` GRPO steps (eq. 7), and return the round's metrics.
@@ -120,6 +122,8 @@ class GRPO:
         result is deterministic in (adapter, optimizer state, seed, round, steps).
         """
         meter = Meter()
+        start = self.gradient.policy.get()
+        self._measure_step = None
         probed = None if self.probes is None else self.probes.probe(self.gradient, round, meter)
         proposals: list[Task] = []
         drafts: Sequence[Draft] = []
@@ -132,11 +136,16 @@ class GRPO:
             received = list(self.solutions)[step::steps][: len(tasks) // 2]
             tasks[: len(received)] = received
             with meter.skipping():
-                if tasks := self.gradient.readable(tasks, meter):
-                    seeds = np.random.SeedSequence([self.seed, _STREAM, round, step]).generate_state(2)
+                seeds = np.random.SeedSequence([self.seed, _STREAM, round, step]).generate_state(2)
+                if not self.settings.prompts:
+                    self._teach(targets, int(seeds[1]), meter)
+                elif tasks := self.gradient.readable(tasks, meter):
                     self._step(
                         tasks, targets, [] if step else drafts, seeds, (round - 1) * steps + step, meter
                     )
+        if self.settings.backtrack and self._measure_step:
+            if (share := backtrack(self.gradient.policy, start, self._measure_step)) < 1:
+                meter.metrics["step/undone"] = 1 - share
         return meter.report(steps, probed=probed)
 
     def compose_step(self, proposals: Sequence[Task], round: int, step: int) -> tuple[list[Task], list[Task]]:
@@ -145,7 +154,9 @@ class GRPO:
         GRPO takes the first proposals, and supervision the last. Sampled targets without an answer are dropped.
         """
         mixed_in = list(proposals[: self.places.prompts])
-        tasks = self.sampler.sample(self.settings.prompts - len(mixed_in), round, step) + mixed_in
+        tasks = []
+        if self.settings.prompts:
+            tasks = self.sampler.sample(self.settings.prompts - len(mixed_in), round, step) + mixed_in
         if self.supervision is None:
             return tasks, []
         taught = list(proposals[::-1][: self.places.targets])
@@ -159,6 +170,13 @@ class GRPO:
     def load_state(self, state: dict[str, np.ndarray]) -> None:
         """Load the result of `state`. Raises ValueError if it does not fit the adapter."""
         self.gradient.load_state(state)
+
+    def _teach(self, targets: list[Task], seed: int, meter: Meter) -> None:
+        """Update the adapter on supervised targets alone."""
+        if self.supervision and (targets := self.gradient.readable(targets, meter)):
+            losses = partial(self.supervision.compute_losses, self.gradient, targets, meter)
+            self.gradient.update([], seed, meter, extra_losses=losses)
+            self._measure_step = partial(self.supervision.measure, self.gradient, targets[:CHECKED_ROWS])
 
     def _step(
         self,
@@ -185,8 +203,10 @@ class GRPO:
             targets += _list_unsolved(tasks, scores_NG)
         if better := select_better(self.solutions, tasks, scores_NG.mean(dim=1).tolist()):
             meter.metrics["solutions/taught"] = meter.metrics.get("solutions/taught", 0.0) + len(better)
+        self._measure_step = partial(measure_best_samples, self.gradient.policy, scored)
         if targets := targets + better:
             supervision = self.supervision or Supervision(self.sampler, 0, SOLUTION_WEIGHT)
+            self._measure_step = partial(supervision.measure, self.gradient, targets[:CHECKED_ROWS])
             # Solutions are selected for being hard, so their loss must not look like divergence.
             losses = partial(
                 supervision.compute_losses, self.gradient, targets, meter if self.supervision else Meter()

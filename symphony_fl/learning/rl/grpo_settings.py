@@ -47,6 +47,8 @@ class GRPOSettings:
     truncation_penalty: float = 0.0
     objective: str = "reward"
     explore: int = 0
+    optimizer: str = "adamw"
+    backtrack: bool = False
 
     def compute_rate(self, round: int, step: int = 0, steps: int = 1) -> float:
         """Return the learning rate at `step` (from 0) of the `steps` of a round (from 1).
@@ -60,7 +62,9 @@ class GRPOSettings:
         return rate * max(1, self.decay_rounds - round + 1) / self.decay_rounds
 
     def __post_init__(self) -> None:
-        for name in ("prompts", "max_new_tokens", "inner_epochs", "rows_per_pass"):
+        if self.prompts < 0:
+            raise ValueError(f"prompts {self.prompts}: must be at least 0")
+        for name in ("max_new_tokens", "inner_epochs", "rows_per_pass"):
             if getattr(self, name) < 1:
                 raise ValueError(f"{name} {getattr(self, name)}: must be at least 1")
         if self.samples < 2:

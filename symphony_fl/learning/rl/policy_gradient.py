@@ -9,7 +9,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from functools import partial
 from itertools import chain
 
 import numpy as np
@@ -26,6 +27,7 @@ from symphony_fl.learning.rl.grpo_loss import grpo_loss, k3
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.sampling import Rollout, generate
 from symphony_fl.learning.rl.shared_prompts import completion_logprobs
+from symphony_fl.learning.rl.whitened import Whitened
 from symphony_fl.learning.skills import Task
 from symphony_fl.learning.skipped import PromptTooLong, StepNotFinite
 from symphony_fl.learning.step_hook import run_step_hook
@@ -40,11 +42,11 @@ class PolicyMismatch(RuntimeError):
 class PolicyGradient:
     """Samples from the adapter of ``policy`` and trains it in place, keeping the optimizer's state across steps."""
 
-    def __init__(self, policy: Policy, settings: GRPOSettings) -> None:
+    def __init__(self, policy: Policy, settings: GRPOSettings, *, whiten: bool = False) -> None:
         self.policy = policy
         self.settings = settings
-        self.optimizer = AdamW(
-            policy.parameters(),
+        build = partial(Whitened, policy) if whiten else partial(AdamW, policy.parameters())
+        self.optimizer: AdamW = build(
             rate=settings.learning_rate,
             betas=settings.betas,
             weight_decay=settings.weight_decay,
@@ -52,7 +54,10 @@ class PolicyGradient:
 
     def state(self) -> dict[str, np.ndarray]:
         """Return the optimizer's ``exp_avg`` and ``exp_avg_sq``, float32 [size] in layout order, and ``step``."""
-        return optimizer_arrays(self.optimizer, self.policy.parameters())
+        arrays = optimizer_arrays(self.optimizer, self.policy.parameters())
+        if isinstance(self.optimizer, Whitened):
+            arrays["axes"] = self.optimizer.dump_axes()
+        return arrays
 
     def load_state(self, state: dict[str, np.ndarray]) -> None:
         """Load the result of `state`.
@@ -63,6 +68,8 @@ class PolicyGradient:
             An array is missing or does not fit the adapter.
         """
         load_optimizer_arrays(self.optimizer, self.policy.parameters(), state)
+        if isinstance(self.optimizer, Whitened):
+            self.optimizer.load_axes(state.get("axes", np.zeros(0)))
 
     def digest(self) -> bytes:
         """Return the 16-byte digest of the current adapter."""
@@ -137,7 +144,9 @@ class PolicyGradient:
             A loss or the gradient is not finite. The step is skipped, because one infinite value would corrupt the
             adapter and the optimizer's moments.
         """
-        with meter.clock("backward"):
+        with meter.clock("backward"), ExitStack() as hooks:
+            if isinstance(self.optimizer, Whitened):
+                hooks.enter_context(self.policy.observe(self.optimizer.observe))
             self.optimizer.zero_grad()
             for loss in losses:
                 if not loss.isfinite():

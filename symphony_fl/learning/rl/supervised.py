@@ -92,6 +92,11 @@ class Supervision:
             meter.add("supervised/loss", float(loss.detach()), int(part.completion_mask.sum()))
             yield self.weight * loss / total
 
+    @torch.no_grad()
+    def measure(self, gradient: PolicyGradient, tasks: Sequence[Task]) -> float:
+        """Return the unweighted loss per answer token."""
+        return sum(map(float, self.compute_losses(gradient, tasks, Meter()))) / self.weight
+
     def _teach_episodes(
         self, gradient: PolicyGradient, prompts: Sequence[Prompt], meter: Meter
     ) -> Iterator[torch.Tensor]:

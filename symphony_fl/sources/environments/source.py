@@ -265,7 +265,9 @@ class Environments(Source):
             return None
         skill = cast(EnvironmentSkill, build_row_skill(recipe, rows))
         toolsets = list(skill.load_toolkit().signatures.values()) if rows.warm_start_tools == "own" else []
-        return WarmStart(toolsets, rows.warm_start, recipe.seed, RATE * choose_scale(recipe).rate_factor)
+        # A run of release 0.4 has plain episodes, and must rebuild the same start.
+        scale = choose_scale(recipe, by_weights=rows.episodes != "plain")
+        return WarmStart(toolsets, rows.warm_start, recipe.seed, RATE * scale.rate_factor)
 
     def adjust_costs(self, recipe: Recipe, costs: Costs) -> Costs:
         thoughts = recipe.tasks.thinking * THINKING_TOKENS

@@ -10,6 +10,7 @@ from symphony_fl.build.checks import check_recipe
 from symphony_fl.build.privacy import can_prepare_start, compute_plan_cost, compute_rate, get_batch
 from symphony_fl.config.recipe import LocalRecipeError
 from symphony_fl.learning.privacy.accounting import calibrate_noise
+from symphony_fl.training.adjustments.targets import SAMPLING_OPTIONS
 from symphony_fl.training.choices import REMOVED, Choice
 from symphony_fl.training.draft import Draft
 from symphony_fl.training.duration import estimate_durations
@@ -24,10 +25,6 @@ FULL_SIGNAL = 50.0  # batch over noise multiplier, below which the rate falls in
 MIN_BATCH = 8
 MAX_EPOCHS = 6
 DENSITY = 0.25  # of the trained layers
-_GRPO_OPTIONS = (
-    "prompts samples temperature clip_low clip_high normalization scale_rewards ratio ratio_cap kl_correction "
-    "kl_reference truncation_penalty objective explore"
-).split()
 
 
 def choose_private_settings(facts: Facts, draft: Draft) -> Iterator[Choice]:
@@ -36,7 +33,7 @@ def choose_private_settings(facts: Facts, draft: Draft) -> Iterator[Choice]:
     if recipe.open_ended:
         raise LocalRecipeError("--epsilon: a budget needs a number of rounds, not strategy.open_ended")
     is_supervised = bool(getattr(recipe.learner, "supervised", 0))
-    for option in sorted(_GRPO_OPTIONS):
+    for option in sorted(["prompts", *SAMPLING_OPTIONS]):
         if is_supervised and draft.departs(f"learner.{option}"):
             raise LocalRecipeError(
                 f"learner.{option}: a private run on answers uses no GRPO, unless learner.supervised=0"

@@ -8,6 +8,7 @@ from symphony_fl.training.adjustments.exchange import matches_rate
 from symphony_fl.training.choices import Choice
 from symphony_fl.training.draft import Draft
 from symphony_fl.training.facts import Facts, uses_own_loop
+from symphony_fl.training.presets import select_parts
 
 UNMATCHED_FACTOR = 0.25  # on the rate, where the outer step is not matched to FedAvg's
 
@@ -18,9 +19,11 @@ def scale_learner(facts: Facts, draft: Draft) -> Iterator[Choice]:
     scale = facts.scale
     learner = draft.values["learner"]
     factor = scale.target_factor if facts.is_supervised else scale.rate_factor
+    if getattr(draft.recipe.learner, "optimizer", "") == "whitened":
+        factor = scale.whitened_factor
     rate = float(f"{learner['learning_rate'] * factor:.2g}")
     if rate != learner["learning_rate"]:
-        reason = f"This model takes {factor:.2g} of the preset's {learner['learning_rate']:g}."
+        reason = f"The number and size of the weights allow {factor:.2g} of the preset's {learner['learning_rate']:g}."
         yield Choice("learner.learning_rate", rate, reason)
     if asked.gossips and asked.exchange.rule.name == "epidemic" and not matches_rate(facts):
         yield Choice(
@@ -30,5 +33,7 @@ def scale_learner(facts: Facts, draft: Draft) -> Iterator[Choice]:
         yield Choice(
             "learner.warmup", scale.warmup, "A large model warms up for a tenth of its minimum steps."
         )
+    if uses_own_loop(asked) and not asked.privacy.epsilon:
+        yield from select_parts("general", "backtrack")
     if not facts.is_supervised and scale.samples > learner["samples"]:
         yield Choice("learner.samples", scale.samples, "A large model without targets takes larger groups.")

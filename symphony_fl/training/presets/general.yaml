@@ -39,6 +39,12 @@ momentum:
     learner.beta1: 0.5
   reason: With more, an agent's momentum outlives the shared state at which it was computed.
 
+backtrack:
+  when: The built-in learner, without `--epsilon`
+  values:
+    learner.backtrack: true
+  reason: A change that blows up the loss must not reach the other agents.
+
 short:
   when: Answers of up to 32 tokens
   values:

@@ -16,3 +16,23 @@ decay:
   values:
     learner.schedule: linear
   reason: Scores oscillate while the rate is high, and settle as it decays.
+
+unsampled:
+  when: Rows with answers, unless you change an option of GRPO or self-play
+  values:
+    learner.prompts: 0
+  reason: Sampling takes much of a step, and adds nothing to the targets.
+
+whitened:
+  when: Labels or JSON without sampling, which also adapt only the last third of the layers
+  values:
+    learner.optimizer: whitened
+    learner.beta1: 0.7
+  reason: Whitened steps learn more from each row, and lose less by averaging.
+
+signs:
+  when: Whitened steps, with gossip
+  values:
+    exchange.selection.name: dense
+    exchange.rule.decay: 0.0
+  reason: A sparse update would undo the whitening, so agents send one bit for every parameter.

@@ -13,6 +13,8 @@ from transformers.pytorch_utils import Conv1D
 
 from symphony_fl.learning.model.core_adapter import CoredB, CoredExperts, check_core
 from symphony_fl.learning.model.layer_adapters import AdapterSettings, LayerAdapter
+from symphony_fl.learning.model.layer_names import find_layer, list_layer_numbers
+from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.model.modules.lean_peft import (
     LoraConfig,
     LoraLayer,
@@ -21,7 +23,7 @@ from symphony_fl.learning.model.modules.lean_peft import (
     dequantize_module_weight,
     get_peft_model,
 )
-from symphony_fl.learning.model.modules.target_layers import beside_text, check_targets, unfit
+from symphony_fl.learning.model.modules.target_layers import adaptable, beside_text, check_targets, unfit
 
 _ADAPTER = "default"
 
@@ -37,11 +39,14 @@ def attach(model: PreTrainedModel, settings: AdapterSettings) -> PeftModel:
         The targets or the rank do not fit the model.
     """
     targets = settings.targets
+    linear = adaptable(model)
+    frozen = list_layer_numbers(linear)[: -settings.layers]
+    lower = [name for name in linear if find_layer(name) in frozen]
     config = LoraConfig(
         r=settings.rank,
         lora_alpha=settings.alpha,  # type: ignore[arg-type]  # a float works and is needed
         target_modules=targets if isinstance(targets, str) else list(targets),
-        exclude_modules=beside_text(model) or None,
+        exclude_modules=beside_text(model) + lower or None,
         lora_dropout=settings.dropout,
         fan_in_fan_out=has_transposed_layers(model),
         bias="none",
@@ -53,6 +58,10 @@ def attach(model: PreTrainedModel, settings: AdapterSettings) -> PeftModel:
     except ValueError as error:
         raise unfit(bare, (targets,) if isinstance(targets, str) else targets) from error
     layers = _get_lora_layers(peft_model)
+    if any(find_layer(name) in frozen for name in layers):
+        raise ModelError(
+            f"adapter.layers = {settings.layers}: must be 0, because PEFT adapts this model's experts in all layers"
+        )
     named = [name for name, layer in layers.items() if not isinstance(layer, ParamWrapper)]
     check_targets(bare, targets, named)
     if settings.kind == "lora_sb":

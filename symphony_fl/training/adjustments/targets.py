@@ -1,0 +1,83 @@
+"""The step of a run whose rows have answers: no sampling, and whitened steps on the upper layers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from symphony_fl.build.model_size import read_model_shape
+from symphony_fl.config.recipe import LocalRecipeError
+from symphony_fl.learning.model.model_metadata import read_model_metadata
+from symphony_fl.training.choices import REMOVED, Choice
+from symphony_fl.training.draft import Draft
+from symphony_fl.training.facts import Facts, uses_own_loop
+from symphony_fl.training.presets import select_parts
+
+SAMPLING_OPTIONS = (
+    "samples temperature clip_low clip_high normalization scale_rewards ratio ratio_cap kl_correction "
+    "kl_reference truncation_penalty objective explore"
+).split()
+LAYER_SHARE = 1 / 3
+MIN_LAYERS = 8
+_SELECTORS = ("memory", "curriculum", "reward")
+
+
+def drop_sampling(facts: Facts, draft: Draft) -> Iterator[Choice]:
+    """Train on the targets alone, unless the run or the user needs samples. Raises RecipeError."""
+    recipe = draft.recipe
+    if not (uses_own_loop(recipe) and getattr(recipe.learner, "supervised", 0)) or recipe.privacy.epsilon:
+        return
+    choices = select_parts("text", "unsampled")
+    choices += [Choice(section, REMOVED, "It needs the rewards of samples.") for section in _SELECTORS]
+    unsampled = draft.apply(choices)
+    options = [f"learner.{name}" for name in (*SAMPLING_OPTIONS, "kl", "supervise")]
+    changed = [key for key in (*options, *_SELECTORS) if unsampled.departs(key)]
+    if not recipe.learner.prompts:
+        if changed:
+            raise LocalRecipeError(f"{changed[0]}: has no effect with learner.prompts=0; remove one of them")
+        yield from choices
+        return
+    is_plain = facts.teaches and not facts.source.is_generated and recipe.selfplay.name == "none"
+    needs_rewards = facts.has_other_models or recipe.cohorts.models or recipe.cohorts.share
+    if is_plain and not (changed or needs_rewards or unsampled.departs("learner.prompts", "tasks.order")):
+        yield from choices
+
+
+def choose_optimizer(facts: Facts, draft: Draft) -> Iterator[Choice]:
+    """Choose whitened steps with their exchange and layers, where they are measured or the user asks for them."""
+    recipe = draft.recipe
+    if not uses_own_loop(recipe):
+        return
+    choices = select_parts("text", "whitened")
+    if recipe.gossips and recipe.exchange.rule.name == "epidemic":
+        choices += select_parts("text", "signs")
+    whitened = draft.apply(choices)
+    if getattr(recipe.learner, "optimizer", "") == "whitened":
+        if whitened.departs("exchange.selection"):
+            choices = select_parts("text", "whitened")
+    elif not _suits_whitening(facts, draft) or whitened.departs(
+        "learner.optimizer", "exchange.selection", "exchange.rule"
+    ):
+        return
+    yield from choices
+    shape = read_model_shape(recipe)
+    if shape and shape.layers > MIN_LAYERS and not (recipe.adapter.start or _has_experts(facts)):
+        reason = "The backward pass ends at the first adapted layer, and updates are smaller."
+        yield Choice("adapter.layers", max(MIN_LAYERS, round(LAYER_SHARE * shape.layers)), reason)
+
+
+def _suits_whitening(facts: Facts, draft: Draft) -> bool:
+    """Return whether the run is of a kind on which whitened steps are measured."""
+    recipe = draft.recipe
+    adapter = recipe.adapter
+    if recipe.learner.prompts or recipe.tasks.thinking or facts.has_other_models or _has_experts(facts):
+        return False
+    if adapter.kind != "lora" or adapter.targets != ["all-linear"] or (adapter.start and not adapter.layers):
+        return False
+    if recipe.strategy.name == "async_gossip" or (recipe.gossips and recipe.exchange.rule.name != "epidemic"):
+        return False
+    return bool(facts.rows.labels) or facts.rows.metric == "json"
+
+
+def _has_experts(facts: Facts) -> bool:
+    metadata = read_model_metadata(facts.asked.model.name, facts.asked.model.revision)
+    return metadata is not None and metadata.has_experts
