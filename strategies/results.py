@@ -35,6 +35,11 @@ from symphony_fl.tracking.datasets import hash_task
 from symphony_fl.tracking.tracker import Tracker
 
 MODEL_METRICS = ("accuracy/", "accuracy_field/", "loss/held_out", "reward/held_out")
+_START_METRICS = {
+    "likeliest_before": "likeliest/accuracy",
+    "likeliest_rows": "likeliest/rows",
+    "truncated_before": "completions/truncated",
+}
 BEST_ROUND = "validation/best_round"
 
 
@@ -158,6 +163,9 @@ def _summarize_learning(recipe: Recipe, history: History) -> dict[str, Any]:
         summary["best_rounds"] = sorted(best)
     if losses := [metrics["loss/held_out"] for metrics in final if "loss/held_out" in metrics]:
         summary["loss_after"] = fmean(losses)
+    for key, name in _START_METRICS.items():
+        if (value := history.mean("evaluate", name, 0).get(0)) is not None:
+            summary[key] = value
     if earlier := history.mean("evaluate", "earlier/score"):
         last = max(history.rounds("evaluate"))
         summary |= {"earlier_before": earlier.get(0), "earlier_after": earlier.get(last)}

@@ -34,6 +34,7 @@ from symphony_fl.build.feedback import feedback_figures, store_path, with_lesson
 from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_reward
 from symphony_fl.build.privacy import make_private, measure_spending
 from symphony_fl.build.samplers import name_reward_cells
+from symphony_fl.build.weights import compute_weight
 from symphony_fl.config.options import Recipe
 from symphony_fl.exchange.flat import digest
 from symphony_fl.exchange.messages.header import MAX_REPORTS, RewardReport
@@ -222,6 +223,8 @@ class Agent(BaseAgent):
             self.metrics |= validate_adapter(self.policy, self.recipe, round - 1, self.home.folder)
         if self.exchange.cohort:
             scale *= self.exchange.cohort.compute_scale(self.exchange.list_members(round))
+        if self.recipe.gossips:
+            scale *= compute_weight(self.recipe, self.number)
         return self._improve(round, steps, scale)
 
     def copy_state(self) -> State:
@@ -376,10 +379,11 @@ class Agent(BaseAgent):
         self.shared = report.shared
         self._attempts = report.attempts
         options = self.recipe.learner
+        weight = compute_weight(self.recipe, self.number)  # FedAvg averages by `num-examples`
         if not options.prompts:
-            return {"num-examples": float(steps * getattr(options, "supervised", 0))}
+            return {"num-examples": weight * steps * getattr(options, "supervised", 0)}
         return {
-            "num-examples": float(steps * options.prompts * options.samples),
+            "num-examples": weight * steps * options.prompts * options.samples,
             "reward": report.reward,
         }
 

@@ -40,7 +40,7 @@ def load_earlier_adapter(device: Path, recipe: Recipe, layout: Layout) -> np.nda
         raise AgentError(f"{prefix} was isolated, so its adapter stays on the device")
     if (earlier.model.name, earlier.model.revision) != (recipe.model.name, recipe.model.revision):
         raise AgentError(f"{prefix} trained another model or revision")
-    for key in ("rank", "alpha", "targets"):
+    for key in ("rank", "alpha", "targets", "layers"):
         if (value := getattr(earlier.adapter, key)) != getattr(recipe.adapter, key):
             raise AgentError(f"{prefix} had adapter.{key} = {value}; set the same")
     last = home / LAST_ADAPTER  # all devices hold the same, unlike the best one on their own rows

@@ -15,6 +15,7 @@ import numpy as np
 
 from clients.agents.audit import audit_adapter
 from clients.agents.earlier_task import evaluate_earlier_task
+from clients.agents.fair_start import score_likeliest_labels
 from clients.agents.greedy_answers import BATCH as BATCH
 from clients.agents.greedy_answers import Answers, answer_tasks
 from clients.agents.shared_work import open_shared_folder
@@ -55,6 +56,8 @@ def evaluation(
     with_loss = round > 0 and recipe.has_targets
     answers = answer_tasks(policy, recipe, tasks, recipe.learner.max_new_tokens, shared, with_loss=with_loss)
     accuracies, solved = _summarize_answers(answers, recipe, number)
+    if not round:
+        metrics |= score_likeliest_labels(policy, recipe, answers, shared)
     metrics |= accuracies | audit | {"seconds/evaluate": time.perf_counter() - start}
     write_curve(folder, (metrics["confidence/offset"], metrics["confidence/slope"]))
     if sample := answers.sample_completions(round, "test", recipe.tracking.completions):

@@ -58,14 +58,14 @@ class Answers:
         pairs = [(self.tasks[index], answer) for index, answer in sorted(self.by_index.items())]
         return [(task, answer) for task, answer in pairs if isinstance(get_skill(task.skill), PromptAnswer)]
 
-    def _sample_rows(self, count: int) -> list[tuple[Task, GreedyAnswer]]:
+    def sample_rows(self, count: int) -> list[tuple[Task, GreedyAnswer]]:
         """Return a fixed sample of up to `count` rows. The first rows of a sorted file would have one label."""
         rows = self.list_rows()
         return rows if len(rows) <= count else random.Random(0).sample(rows, count)
 
     def describe_completions(self) -> dict[str, float]:
         """Return the mean length, the truncated share and the signs of degeneration; nothing without rows."""
-        if not (rows := self._sample_rows(MAX_INSPECTED)):
+        if not (rows := self.sample_rows(MAX_INSPECTED)):
             return {}
         texts = [(task.prompt, answer.text, task.answer) for task, answer in rows]
         statistics = measure_degeneration(*zip(*texts, strict=True))
@@ -94,7 +94,7 @@ class Answers:
 
     def sample_completions(self, round: int, split: str, count: int) -> list[Completion]:
         """Return the completions of up to `count` rows, which are the same rows in every round."""
-        if not (rows := self._sample_rows(count)):
+        if not (rows := self.sample_rows(count)):
             return []
         signs = find_signs([task.prompt for task, _ in rows], [answer.text for _, answer in rows])
         return [

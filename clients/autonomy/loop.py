@@ -15,6 +15,7 @@ from clients.autonomy.backlog import Backlog
 from clients.autonomy.finished import choose_final_adapter
 from clients.exchange.replicated import ReplicatedExchange, list_updates
 from clients.protocol.report import Report
+from symphony_fl.build.weights import compute_weight
 from symphony_fl.config.strategy import AutonomousOptions
 from symphony_fl.edge.problems import classify_failure
 from symphony_fl.exchange.messages.envelope import read_header
@@ -174,8 +175,11 @@ class AgentLoop(RoundLoop[Report]):
         """
         recipe = self.agent.recipe
         full = self.agent.recipe.learner.steps
-        speeds = {
-            n: seconds for n, seconds in self._logbook.list_speeds(round - 2).items() if n != self.number
+        weight = compute_weight(recipe, self.number)
+        speeds = {  # for this agent's work, since more rows do not make a device slow
+            n: seconds * weight / compute_weight(recipe, n)
+            for n, seconds in self._logbook.list_speeds(round - 2).items()
+            if n != self.number
         }
         faster = [n for n, seconds in speeds.items() if is_slower(self._pace.seconds, seconds)]
         unique = set(recipe.skills_of(self.number)).difference(*map(recipe.skills_of, faster))

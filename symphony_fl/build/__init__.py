@@ -12,6 +12,7 @@ resources.py        device, threads and memory budget of an agent; placement.py:
 model_size.py       the memory that a model needs, and settings that reduce it
 tolerances.py       rounding differences allowed between sampled and recomputed log-probabilities
 samplers.py         the sampler of given training tasks; proposers.py: the proposer of a user's data
+weights.py          the work and the weight of agents with unequal rows
 feedback.py         learning from feedback; feedback_checks.py: validation of its options
 asynchrony.py       round limits of `async_gossip`; centralized.py: one trainer and its workers
 autonomy.py         validation of autonomous recipes; aggregation.py: of the `tree` rule;

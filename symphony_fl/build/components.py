@@ -6,6 +6,7 @@ the server checks a recipe without loading torch. `checks.py` rejects incompatib
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from dataclasses import replace
 from functools import lru_cache, partial
@@ -336,5 +337,7 @@ def largest_step(recipe: Recipe) -> float:
     options = recipe.learner
     if not isinstance(options, GRPOOptions | TRLOptions):
         return 1.0
-    gain = WHITENED_GAIN if getattr(options, "optimizer", "") == "whitened" else 1
-    return gain * options.learning_rate * max(1, options.steps) * options.inner_epochs
+    step = options.learning_rate
+    if getattr(options, "optimizer", "") == "whitened":  # its longest step, from factors of zero
+        step = max(step, math.sqrt(WHITENED_GAIN * step))
+    return step * max(1, options.steps) * options.inner_epochs

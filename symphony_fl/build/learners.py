@@ -23,6 +23,7 @@ from symphony_fl.build.sources import (
     find_proposing_source,
     find_starting_source,
 )
+from symphony_fl.build.weights import count_targets
 from symphony_fl.config.learning import (
     EpisodicOptions,
     FreeOptions,
@@ -265,7 +266,7 @@ def _build_supervision(
         if sampler is None
         else Supervision(
             sampler,
-            options.supervised,
+            count_targets(recipe, agent),
             options.supervised_weight,
             options.adjust_logits,
             options.supervise == "unsolved",

@@ -6,6 +6,7 @@ from symphony_fl.build.sources import (
     find_proposing_source,
     get_source,
 )
+from symphony_fl.build.weights import check_weights
 from symphony_fl.config.learning import (
     CellsOptions,
     EpisodicOptions,
@@ -28,8 +29,9 @@ def check_grpo_options(recipe: Recipe) -> None:
     if not isinstance(learner := recipe.learner, GRPOOptions):
         return
     _check_unsampled(recipe, learner)
-    if learner.optimizer == "whitened" and recipe.adapter.kind == "lora_sb":
-        raise RecipeError("learner.optimizer = 'whitened': needs adapter.kind 'lora' or 'lora_fa'")
+    check_weights(recipe, learner.weights)
+    if learner.optimizer == "whitened" and recipe.adapter.kind != "lora":
+        raise RecipeError("learner.optimizer = 'whitened': needs adapter.kind 'lora'")
     changed = learner.model_dump(exclude_defaults=True)
     proposes = isinstance(recipe.selfplay, SelfPlayOptions) and not recipe.tasks.rows
     for is_ignored, names, condition in (

@@ -212,6 +212,13 @@ def up(
             "--real-cells", help="Allow training on your database's real cells, which peers can learn."
         ),
     ] = False,
+    share_count: Annotated[
+        bool,
+        typer.Option(
+            "--share-count",
+            help="Tell the founder your number of rows, which then sets your work and weight.",
+        ),
+    ] = False,
 ) -> int:
     """Join a run of `train --peers`, or connect this device to a network until stopped."""
     from symphony_fl.config.allowed import REAL_CELLS
@@ -233,6 +240,10 @@ def up(
     is_peer = join and (
         yes or join.strip().startswith(PEERS_PREFIX) or any(map(lacks_name, data or public or env or ()))
     )
+    if share_count and not is_peer:
+        raise typer.BadParameter(
+            "needs --join with an invitation of `train --peers`", param_hint="--share-count"
+        )
     if yes and not join:
         raise typer.BadParameter("needs --join", param_hint="--yes")
     bindings = Bindings() if is_peer else parse_bindings(*inputs)
@@ -261,7 +272,11 @@ def up(
             peer = Device(
                 folder, 0, "", None, False, *options, cpu_share, self_play, None, epsilon, privacy_unit
             )
-            return follow_run(join_run(join, peer, needs, partial(parse_skill_bindings, inputs), yes=yes))
+            return follow_run(
+                join_run(
+                    join, peer, needs, partial(parse_skill_bindings, inputs), yes=yes, share_count=share_count
+                )
+            )
         number, superlink, root, register = _accept_invitation(folder, join)
     if not (superlink or join or no_server) or number is None:
         raise typer.BadParameter(

@@ -6,6 +6,7 @@ import shlex
 import shutil
 import sys
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -15,6 +16,7 @@ import typer
 from symphony_fl.build.cohorts import choose_cohort
 from symphony_fl.build.privacy import compute_plan_cost
 from symphony_fl.build.resources import check_budget, resolve_resources, set_local_resources
+from symphony_fl.build.weights import describe_weights
 from symphony_fl.cli.arguments import write_result
 from symphony_fl.config.allowed import REAL_CELLS, Allowed
 from symphony_fl.config.bindings import Bindings
@@ -22,6 +24,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, load_recipe, recipe_from_json
 from symphony_fl.config.rows import MAX_LABELS
 from symphony_fl.data.names import list_names
+from symphony_fl.data.tables import DataError
 from symphony_fl.edge.device import (
     Device,
     Needs,
@@ -43,11 +46,12 @@ from symphony_fl.launch.prebuild import download_models
 from symphony_fl.launch.run_directory import AGENTS, RECIPE, check_tracking
 from symphony_fl.learning.privacy.budget import charge_plan, read_budget
 from symphony_fl.mesh.invitations import Manifest
-from symphony_fl.mesh.joining import Joiner
+from symphony_fl.mesh.joining import InvitationRejectedError, Joiner
 from symphony_fl.reports.tables import summary_table
 from symphony_fl.storage.folders import MEMBER, closed_run_folder, safe_name, symphony_folder
 from symphony_fl.storage.private import EdgeError, private_file, private_folder
 from symphony_fl.training import shared_task
+from symphony_fl.training.length import count_draws
 from symphony_fl.training.plan import TrainRequest
 
 _say = partial(print, flush=True)
@@ -84,20 +88,36 @@ def found_run(request: TrainRequest, device: Device, folder: Path | None, *, dry
         for invitation in invitations:
             _say(f"\nsymphony up --join {PEERS_PREFIX}{invitation} {inputs}")
         _say(f"\nwaiting for them on UDP {', '.join(endpoint.addresses())}; Ctrl-C cancels the invitations")
-        if (labels := lobby.wait()) != rows.labels:
+        labels = lobby.wait()
+        if lobby.rows and (own := shared_task.count_own_rows(shared_task.bind_recipe(recipe, bindings))):
+            sizes = tuple(lobby.rows.get(member, own) for member in range(recipe.agents))
+            request = replace(request, member_rows=sizes)
+        if labels != rows.labels or request.member_rows:
             request = shared_task.reuse_counts(request, recipe)
             recipe, _ = shared_task.plan_shared_task(request, lambda line: None, labels)
+        if labels != rows.labels:
             _say(f"agreed labels: {shared_task.describe_task(recipe)['labels']}")
+        if request.member_rows:
+            _say(f"agreed weights: {describe_weights(recipe) or 'equal'}; {recipe.rounds} rounds")
     private_file(closed_run_folder(folder) / OPERATOR_KEY, key)
     member = RunMember(folder.name, shared_task.reset_tracking(recipe).to_json(), device, Needs())
     member.save(folder, shared_task.bind_recipe(recipe, bindings))
     return folder
 
 
-def join_run(text: str, device: Device, needs: Needs, bind: Callable[[str], Bindings], *, yes: bool) -> Path:
+def join_run(
+    text: str,
+    device: Device,
+    needs: Needs,
+    bind: Callable[[str], Bindings],
+    *,
+    yes: bool,
+    share_count: bool = False,
+) -> Path:
     """Agree on an invitation's task, and return this device's run directory. A member gets its existing one.
 
-    `bind` returns the owner's files for a skill's name, and `yes` answers the questions.
+    `bind` returns the owner's files for a skill's name, and `yes` answers the questions. With `share_count`, the
+    founder receives the number of rows.
     """
     to_network, invitation = split_invitation(text)
     if invitation is None or to_network is not None:
@@ -128,10 +148,14 @@ def join_run(text: str, device: Device, needs: Needs, bind: Callable[[str], Bind
             draft = choose_cohort(draft, device.number, partial(_check_model, device))
         _show_task(draft)
         device = _allow_task(replace(device, bindings=bind(draft.tasks.rows[0].name)), draft)
+        local = shared_task.bind_recipe(draft, device.bindings)
+        if not share_count:
+            with suppress(DataError):  # the check of the data explains it
+                _note_unused_rows(local, device.number, has_started=bool(manifest.keys))
         _confirm("Download this model if needed, and train it on your data?", yes=yes)
-        labels = _agree_on_labels(
-            shared_task.bind_recipe(draft, device.bindings), has_started=bool(manifest.keys), yes=yes
-        )
+        labels = _agree_on_labels(local, has_started=bool(manifest.keys), yes=yes)
+        if share_count:
+            _share_count(joiner, local)
         download_models(draft, _say)
         manifest = await_start(joiner, labels, draft.agents, _say)
     recipe = _read_task(manifest).select_cohort(draft.cohort)
@@ -273,6 +297,27 @@ def _agree_on_labels(local: Recipe, *, has_started: bool, yes: bool) -> list[str
         )
         _confirm("Share these names with all members?", yes=yes)
     return labels
+
+
+def _share_count(joiner: Joiner, local: Recipe) -> None:
+    """Send the number of the owner's rows to the founder. Raises EdgeError if the run cannot use it."""
+    if not (count := shared_task.count_own_rows(local)):
+        raise EdgeError("--share-count: this task gives all members the same weight; leave it out")
+    try:
+        joiner.share_rows(count)
+    except InvitationRejectedError:
+        raise EdgeError(
+            "--share-count: the run has started, or its founder has release 0.4; leave it out"
+        ) from None
+
+
+def _note_unused_rows(local: Recipe, member: int, *, has_started: bool) -> None:
+    """Report if the run is too short for the owner's rows."""
+    used = local.rounds * count_draws(local, member)
+    count = shared_task.count_own_rows(local)
+    if count > used and not local.open_ended:
+        fix = "" if has_started else "; with --share-count, your work and weight follow their number"
+        _say(f"note: this run trains on at most {used:,} of your {count:,} rows{fix}")
 
 
 def _confirm(question: str, *, yes: bool) -> None:

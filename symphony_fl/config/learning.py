@@ -111,6 +111,9 @@ class GRPOOptions(LearnerOptions):
         "right sample",
     )
     supervised_weight: float = option(1.0, "weight of the supervised loss", above=0, high=100)
+    weights: list[float] = option(
+        [], "each agent's relative share of the supervised rows and of the merged change; empty: equal"
+    )
     adjust_logits: bool = option(
         False, "correct the supervised loss for each agent's label frequencies; needs tasks.rows.labels"
     )

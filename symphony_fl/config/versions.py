@@ -44,6 +44,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
     GRPOOptions: {
         "optimizer": "adamw",
         "backtrack": False,
+        "weights": [],
         "supervised": 0,
         "supervised_weight": 1.0,
         "adjust_logits": False,

@@ -1,8 +1,8 @@
 """The agreement on a task before a run of `symphony train --peers` starts.
 
 The founder serves a draft manifest, which lists no members, at the address that its agent takes over later. Each
-invited device accepts the draft and names the labels that it adds. Labels are not part of a run's identity, so the
-same invitation then admits the device to the run.
+invited device may state its number of rows, accepts the draft, and names the labels that it adds. Neither is part of a
+run's identity, so the same invitation then admits the device to the run.
 """
 
 from __future__ import annotations
@@ -34,11 +34,13 @@ from symphony_fl.storage.private import EdgeError
 INVITATION_SECONDS = 24 * 3600.0
 POLL_SECONDS = 2.0
 MAX_LABEL_LENGTH = 64
+MAX_ROWS = 10**9
 _Labels = Annotated[
     list[Annotated[StrictStr, Field(min_length=1, max_length=MAX_LABEL_LENGTH)]], Field(max_length=MAX_LABELS)
 ]
 _REQUEST: TypeAdapter[tuple[int, str, bytes, int | list[str]]] = TypeAdapter(
     tuple[int, Literal["manifest"], StrictBytes, StrictInt]
+    | tuple[int, Literal["rows"], StrictBytes, Annotated[StrictInt, Field(ge=1, le=MAX_ROWS)]]
     | tuple[int, Literal["accept"], StrictBytes, _Labels]
 )
 
@@ -57,6 +59,7 @@ class Lobby:
         )
         self._keys: dict[int, str] = {}
         self._labels: dict[int, list[str]] = {0: draft.tasks.rows[0].labels}
+        self.rows: dict[int, int] = {}  # the numbers of rows that members have claimed
         self._changed = threading.Condition()
 
     def serve(self, endpoint: Endpoint, did: str) -> list[Invitation]:
@@ -83,7 +86,7 @@ class Lobby:
     def answer(self, did: str, request: bytes) -> bytes:
         """Return the reply to an untrusted request from the key `did`. A rejection is returned by name."""
         try:
-            _, action, signed, labels = _REQUEST.validate_python(unpack(request, "join request", VERSION))
+            _, action, signed, argument = _REQUEST.validate_python(unpack(request, "join request", VERSION))
             claim = open_claim(signed, self._run, did_from_public_key(public_key_of(self._key)))
             with self._changed:
                 others = [key for member, key in self._keys.items() if member != claim.number]
@@ -91,8 +94,11 @@ class Lobby:
                     raise Replayed("the invitation or the key is in use")
                 if time.time() > claim.expires:
                     raise Expired("the invitation has expired")
-                if isinstance(labels, list):
-                    self._accept(claim.number, did, labels)
+                if isinstance(argument, list):
+                    self._accept(claim.number, did, argument)
+                elif action == "rows" and len(self._labels) < self._draft.agents:
+                    self._keys[claim.number] = did
+                    self.rows[claim.number] = argument
                 return pack([VERSION, "", self._manifest if action == "manifest" else len(self._labels)])
         except ValueError as error:
             return pack([VERSION, error.name if isinstance(error, Refusal) else Malformed.name, b""])

@@ -151,6 +151,10 @@ class Joiner:
 
         return self._ask("manifest", read)
 
+    def share_rows(self, count: int) -> None:
+        """State this member's number of rows to the founder of a run that has not started."""
+        self._ask("rows", TypeAdapter[int](Count).validate_python, count)
+
     def accept_draft(self, labels: Sequence[str]) -> int:
         """Accept the task of a run that has not started, add `labels` to it, and return the number of ready members."""
         return self._ask("accept", TypeAdapter[int](Count).validate_python, list(labels))
@@ -218,12 +222,15 @@ class Joiner:
         return assignment, welcome
 
     def _ask(
-        self, action: Action | Literal["accept"], read: Callable[[object], T], argument: int | list[str] = 0
+        self,
+        action: Action | Literal["accept", "rows"],
+        read: Callable[[object], T],
+        argument: int | list[str] = 0,
     ) -> T:
         """Send a request to each listed member in turn, until `read` parses a reply, and return its result.
 
         Members that fail move to the end of the list. `argument` is the byte offset for "start", the earliest round
-        for "join", and the labels for "accept".
+        for "join", the count for "rows", and the labels for "accept".
         If all fail, raises InvitationRejectedError if any rejected the invitation, else JoinError.
         """
         request = pack([VERSION, action, self._invitation.claim(self._did), argument])

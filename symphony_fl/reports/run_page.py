@@ -18,7 +18,7 @@ from symphony_fl.metrics.regressions import describe_regressions
 from symphony_fl.reports.drawing import styled, to_svg
 from symphony_fl.reports.pages import render
 from symphony_fl.reports.plots import plot_learning_curves, run_figures, skills_by_round
-from symphony_fl.reports.tables import summary
+from symphony_fl.reports.tables import qualify_start, summary
 from symphony_fl.storage.folders import ORIGIN, home_folder
 from symphony_fl.storage.verdicts import read_verdicts
 from symphony_fl.storage.versions import read_result
@@ -106,7 +106,7 @@ def _describe_change(result: Mapping[str, Any]) -> dict[str, Any]:
     measure = "accuracy" if result.get("has_answers", True) else "reward"
     scores = {moment: result.get(f"{measure}_{moment}") for moment in ("before", "after")}
     counts = [sum(skills.values()) for skills in result.get("held_out", {}).values()]
-    return {"measure": measure, "rows": max(counts, default=0)} | {
+    return {"measure": measure, "rows": max(counts, default=0), "remark": qualify_start(result)} | {
         moment: "-" if score is None else f"{score:.3f}" for moment, score in scores.items()
     }
 

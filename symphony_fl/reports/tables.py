@@ -136,8 +136,11 @@ def _describe_accuracy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
     )
     after = f"{_format_number(result['accuracy_after'], '.3f')}  ({scope})"
     fields = ", ".join(f"{name} {score:.3f}" for name, score in result.get("fields", {}).items())
+    before = _format_number(result["accuracy_before"], ".3f")
+    if remark := qualify_start(result):
+        before += f"  ({remark})"
     return [
-        ("accuracy before", _format_number(result["accuracy_before"], ".3f")),
+        ("accuracy before", before),
         ("accuracy after", after),
         *(
             [("held-out loss", f"{result['loss_after']:.3f} per answer token")]
@@ -312,3 +315,14 @@ def _count_agents(result: Mapping[str, Any]) -> int:
 def _format_number(value: float | None, form: str) -> str:
     """Format `value` with the format spec `form`, or return "-" for None."""
     return "-" if value is None else format(value, form)
+
+
+def qualify_start(result: Mapping[str, Any]) -> str:
+    """Return a remark where the score before training may only reflect the answers' format; otherwise empty."""
+    if "likeliest_before" in result:
+        return (
+            f"{result['likeliest_before']:.2f} by the likeliest label, on {result['likeliest_rows']:.0f} rows"
+        )
+    if share := round(result.get("truncated_before", 0.0), 2):
+        return f"{share:.0%} of the answers were cut off at the token limit"
+    return ""

@@ -17,7 +17,7 @@ from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 SETTINGS = "symphony.json"
 _KEYS = {
     "model": ("dtype", "quantization", "revision"),
-    "adapter": ("targets",),
+    "adapter": ("targets", "layers"),
     "learner": ("max_new_tokens", "supervised"),
     "tasks": ("prompt", "system", "thinking"),
 }

@@ -40,6 +40,7 @@ class TrainRequest:
     epochs, minutes : passes over the rows, and a limit on the time; by default one pass within a cap.
     start : a run or PEFT folder to continue from, whose base model is the default of `model`.
     other_models : further base models, which agents take in turn with `model`.
+    member_rows : the number of rows on each device, if the members have shared it.
     explain : also report the origin of each planned value.
     """
 
@@ -55,6 +56,7 @@ class TrainRequest:
     start: str = ""
     other_models: Sequence[str] = ()
     explain: bool = False
+    member_rows: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True)

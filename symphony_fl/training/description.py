@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from symphony_fl.build.components import build_row_skill, list_validation_tasks
 from symphony_fl.build.learners import task_form
 from symphony_fl.build.privacy import get_batch
+from symphony_fl.build.weights import describe_weights
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.paths import parse_reward_model
 from symphony_fl.config.recipe import LocalRecipeError
@@ -57,6 +58,8 @@ def describe_plan(recipe: Recipe, model: TextModel, length: str, remarks: Sequen
         settings["step"] += f", KL weight {learner.kl:g}"
     if penalty := getattr(learner, "truncation_penalty", 0):
         settings["limit"] += f"; a completion that is cut off loses {penalty:g} of its reward"
+    if weights := describe_weights(recipe):
+        settings["weights"] = weights
     if recipe.adapter.start:
         settings["start"] = f"{recipe.adapter.start}, rank {recipe.adapter.rank}"
     if validation := len(list_validation_tasks(recipe)):

@@ -23,6 +23,7 @@ class Facts:
     completion_tokens : the token limit of an answer with its reasoning
     teaches : whether the answers are supervised targets by default
     epochs, minutes : the user's, if any
+    member_rows : the number of rows on each device, if known
     """
 
     source: Source
@@ -34,6 +35,7 @@ class Facts:
     epochs: float | None
     minutes: float | None
     has_other_models: bool = False
+    member_rows: tuple[int, ...] = ()
 
     @property
     def asked(self) -> Recipe:

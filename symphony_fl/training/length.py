@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_right
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -11,6 +12,7 @@ from symphony_fl.build.components import build_row_skill
 from symphony_fl.build.sources import (
     get_source,
 )
+from symphony_fl.build.weights import count_targets
 from symphony_fl.config.options import Recipe
 from symphony_fl.launch.progress import counted, duration
 from symphony_fl.training.scaling import LARGE_STEPS, choose_scale
@@ -25,6 +27,7 @@ PLANNED_SHARE = (
 MIN_ROUNDS = 14  # of a default run; one epoch of a small file is too few steps
 TARGETS_PER_LABEL = 50  # of all agents together
 JSON_EPOCHS = 3  # with fewer, a small model fills optional fields that should be left out
+MAX_DENSE_ROUNDS = 36  # of a default run that sends every parameter: under 15 MB for four small agents
 GENERATED_ROUNDS = 100  # if the time allows; generated questions have no epoch
 VALIDATION_SHARE = 0.15  # of the training time, at most
 MIN_VALIDATIONS = 4  # after the start, if there are that many rounds
@@ -54,14 +57,18 @@ def choose_length(
     With neither rounds nor epochs, the aim is one epoch (`GENERATED_ROUNDS` without one) but at least `MIN_ROUNDS`,
     and the time is capped even if `minutes` is None. That default cap gives way to the job's minimum of steps.
     """
-    draws = count_draws(recipe)
-    per_epoch = max(count_rows(recipe)) / draws if draws else 1
+    per_epoch = count_epoch_rounds(recipe, count_rows(recipe))
     wanted = rounds or math.ceil((epochs or 1) * per_epoch)
     note = ""
     is_default = rounds is None and epochs is None
     if is_default and get_source(recipe.tasks.rows[0]).is_generated:
         wanted = GENERATED_ROUNDS
     needed = count_needed_rounds(recipe)
+    if is_default and getattr(recipe.learner, "optimizer", "") == "whitened" and wanted > MAX_DENSE_ROUNDS:
+        wanted = MAX_DENSE_ROUNDS
+        note = (
+            f"a default run has at most {wanted} rounds, to limit its traffic; --epochs sets another length"
+        )
     if is_default and wanted < max(MIN_ROUNDS, needed):
         wanted = max(MIN_ROUNDS, needed)
         note = f"one epoch is too short, so the run has {wanted} rounds; --epochs sets another length"
@@ -125,11 +132,12 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
             f"{counted(recipe.rounds, 'round')} on {draws:,} {noun} per device, on this hardware "
             f"an estimated {total}"
         )
+    pairs = [(size, recipe.rounds * count_draws(recipe, agent)) for agent, size in enumerate(sizes)]
     if recipe.tasks.order == "shuffled":
-        seen = sum(min(size, draws) for size in sizes)
+        seen = sum(min(size, drawn) for size, drawn in pairs)
         qualifier = ""
     else:  # with replacement
-        seen = round(sum(size * -math.expm1(-draws / size) for size in sizes))
+        seen = round(sum(size * -math.expm1(-drawn / size) for size, drawn in pairs))
         qualifier = "about "
     share = f"{seen / sum(sizes):.0%}" if seen >= sum(sizes) / 10 else f"{seen / sum(sizes):.1%}"
     epochs = f", {draws * len(sizes) / sum(sizes):.1f} epochs" if draws >= min(sizes) else ""
@@ -147,7 +155,9 @@ def count_needed_rounds(recipe: Recipe) -> int:
     if targets := getattr(recipe.learner, "supervised", 0):
         wanted = TARGETS_PER_LABEL * len(rows.labels) / recipe.agents
         if rows.metric == "json" and not recipe.tasks.thinking:
-            wanted = JSON_EPOCHS * max(count_rows(recipe))
+            wanted = JSON_EPOCHS * max(
+                size * targets / count_targets(recipe, n) for n, size in enumerate(count_rows(recipe))
+            )
         needed = max(needed, min(LARGE_STEPS, math.ceil(wanted / targets)))
     return math.ceil(needed / steps) if steps else 1
 
@@ -161,10 +171,18 @@ def count_rows(recipe: Recipe) -> list[int]:
     return [len(skill.own_rows) + (skill.count_unlabelled() if votes else 0) for skill in skills]
 
 
-def count_draws(recipe: Recipe) -> int:
-    """Return the rows that an agent consumes per round: steps times its supervised rows, or else times its prompts."""
+def count_draws(recipe: Recipe, agent: int | None = None) -> int:
+    """Return the supervised rows, or else the prompts, of an agent's round; by default, of an average agent's."""
     learner = recipe.learner
-    return learner.steps * (getattr(learner, "supervised", 0) or learner.prompts)
+    targets = getattr(learner, "supervised", 0) if agent is None else count_targets(recipe, agent)
+    return learner.steps * (targets or learner.prompts)
+
+
+def count_epoch_rounds(recipe: Recipe, sizes: Sequence[int]) -> float:
+    """Return the rounds after which every agent has gone through its number of rows."""
+    if not count_draws(recipe):
+        return 1
+    return max(size / count_draws(recipe, agent) for agent, size in enumerate(sizes))
 
 
 def _choose_interval(rounds: int, durations: Durations) -> int:

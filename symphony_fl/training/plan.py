@@ -22,6 +22,7 @@ from symphony_fl.training.adjustments.hardware import fit_hardware
 from symphony_fl.training.adjustments.length import size_run
 from symphony_fl.training.adjustments.noise import choose_noise, choose_private_batch
 from symphony_fl.training.adjustments.validation import drop_small_validation
+from symphony_fl.training.adjustments.weights import choose_weights
 from symphony_fl.training.arguments import Arguments, list_keys, parse_request
 from symphony_fl.training.arguments import TrainRequest as TrainRequest
 from symphony_fl.training.arguments import parse_partition as parse_partition
@@ -68,14 +69,16 @@ def _plan_run(arguments: Arguments, location: Values, report: Report, *, is_coho
     source = arguments.source
     plan, base, overrides = _read_inputs(arguments, report)
     facts = collect_facts(source, plan, request.epochs, request.minutes)
-    facts = replace(facts, has_other_models=is_cohort or bool(request.other_models))
+    facts = replace(
+        facts, has_other_models=is_cohort or bool(request.other_models), member_rows=request.member_rows
+    )
     draft = choose_defaults(facts, Draft(base, overrides))
     if request.other_models:
         others = [_plan_alone(arguments, name, report) for name in request.other_models]
         values = choose_cohort_defaults(draft.recipe, others, draft.values["tasks"]["rows"][0])
         draft = draft.apply(list_choices(values, "It suits all models."), "adjustment cohorts")
     hardware, notes = fit_hardware(facts, draft)
-    draft = adjust(facts, draft.apply(hardware, "adjustment hardware"), drop_small_validation)
+    draft = adjust(facts, draft.apply(hardware, "adjustment hardware"), drop_small_validation, choose_weights)
     if is_private := bool(facts.asked.privacy.epsilon):
         draft = adjust(facts, draft, choose_private_batch)
     sizes, length, durations = size_run(facts, draft)

@@ -73,17 +73,19 @@ def _describe_exposure(recipe: Recipe, *, on_devices: bool) -> list[str]:
     if not (get_source(rows).is_generated or rows.generated_tasks or recipe.open_ended):
         sizes = count_rows(recipe)
         draws = recipe.rounds * count_draws(recipe)
-        most = draws / min(sizes)
-        least = draws / max(sizes)
+        epochs = [recipe.rounds * count_draws(recipe, agent) / size for agent, size in enumerate(sizes)]
+        most = max(epochs)
+        least = min(epochs)
         exposure = f"the rows, each seen about {draws / fmean(sizes):.1f} times"
         if on_devices:
             exposure += " in a file of this size, and more often in a smaller one"
         elif most > UNEVEN_RATIO * least:
-            agent = sizes.index(min(sizes))
+            agent = epochs.index(most)
             smallest = Path(rows.files[agent]).name if rows.files else f"agent {agent}"
             exposure = f"the rows, each seen {least:.1f} to {most:.1f} times, most often those of {smallest}"
-            notes.append(
-                "note: all agents take the same steps and have equal weights, whatever their row counts"
-            )
+            if not getattr(recipe.learner, "weights", ()):
+                notes.append(
+                    "note: all agents take the same steps and have equal weights, whatever their row counts"
+                )
     readers = "users of the adapter" if recipe.strategy.name == "isolated" else "peers"
     return [f"{'privacy':<10} none: {readers} can learn {exposure}; see docs/privacy.md", *notes]

@@ -30,7 +30,6 @@ class ModelScale:
     Attributes
     ----------
     rate_factor, target_factor : the factors on a small model's rates, without and with supervised targets.
-    whitened_factor : the same for whitened steps. They grow both factors, so their effect is quadratic in the rate.
     warmup, min_steps : optimizer steps of each agent.
     samples : the group size of a run without supervised targets.
     """
@@ -40,7 +39,6 @@ class ModelScale:
     warmup: int
     min_steps: int
     samples: int
-    whitened_factor: float = 1.0
 
 
 def count_parameters(recipe: Recipe) -> float:
@@ -73,5 +71,4 @@ def choose_scale(recipe: Recipe, *, by_weights: bool = True) -> ModelScale:
         warmup=warmup,
         min_steps=steps,
         samples=8 if parameters >= 1e9 else 4,
-        whitened_factor=min(target_factor, math.sqrt(ceiling)),
     )

@@ -13,6 +13,7 @@ from typing import Any
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.build.preflight import preflight
 from symphony_fl.build.sources import get_source
+from symphony_fl.build.weights import describe_weights, explain_unweighted
 from symphony_fl.config.bindings import Bindings
 from symphony_fl.config.cohorts import CohortModel
 from symphony_fl.config.learning import ModelOptions
@@ -150,6 +151,7 @@ def describe_task(recipe: Recipe) -> dict[str, str]:
         "tools": ", ".join(filter(None, (rows.env, *rows.tools))),
         "run": f"{recipe.agents} members, "
         + ("until stopped" if recipe.open_ended else f"{recipe.rounds} rounds"),
+        "weights": describe_weights(recipe),
         "shared": "adapter updates and mean rewards",
     }
     if rows.answer:
@@ -202,6 +204,14 @@ def find_new_labels(local: Recipe) -> list[str]:
         if count > MAX_TYPO_ROWS or not find_intended_label(answer, labels.values()):
             labels.setdefault(fold_label(answer), answer)
     return sorted(set(labels.values()) - set(rows.labels))
+
+
+def count_own_rows(local: Recipe) -> int:
+    """Return the number of rows in the owner's file; 0 if the task cannot weigh its members."""
+    rows = local.tasks.rows[0]
+    if get_source(rows).is_generated or rows.has_tools or explain_unweighted(local):
+        return 0
+    return _count_answers(rows, rows.source, rows.split).total()
 
 
 def check_own_data(local: Recipe, new_labels: list[str], report: Callable[[str], None]) -> None:

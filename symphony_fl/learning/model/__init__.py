@@ -16,6 +16,8 @@ hardware.py          the accelerators of this machine; hardware_inspection.py: t
 download.py          the download of weights, with progress
 free_memory.py       free memory and usable cores of this machine or container
 model_metadata.py    configuration and tensor shapes without the weights
+weight_scale.py      the typical size of the weights; layer_names.py: the layer of a tensor
+observation.py       the inputs and gradients of the factors, for an optimizer
 checkpoint_options.py  the commit and quantization that a new run takes from its checkpoint
 text_model.py        tokenizer and context length without the weights
 """

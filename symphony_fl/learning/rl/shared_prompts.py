@@ -32,6 +32,7 @@ from symphony_fl.learning.rl.micro_batches import (
 from symphony_fl.learning.rl.token_scores import Score, gather_logprobs, score_logits, score_states
 from symphony_fl.learning.rl.token_tree import TokenTree
 
+SHORT_BATCH = 1536  # tokens up to which the attention of a tree costs little
 MIN_SHARED_PREFIX = 24  # tokens; a shorter prefix does not pay for a forward pass of its own
 
 
@@ -99,16 +100,21 @@ def completion_logprobs(
     )
 
 
-def score_tokens(forward: Forward, tokens: Tokens, score: Score) -> torch.Tensor:
+def score_tokens(
+    forward: Forward, tokens: Tokens, score: Score, *, packs_short: bool = False
+) -> torch.Tensor:
     """Apply ``score`` to the logits of every completion token within the memory budget; [B, T], with gradient.
 
-    Equal rows are scored once. Masked values are undefined.
+    Equal rows are scored once. Masked values are undefined. With ``packs_short``, a small batch is read as one tree,
+    which has no padding and is faster than separate passes over its prefix, prompts and completions.
     """
     rows_D, inverse_B = distinct_rows(*tokens)
     width = tokens.widths[1]
     indices_DT = rows_D.unsqueeze(1) * width + torch.arange(width, device=rows_D.device)
     distinct = Tokens(*(column[rows_D] for column in tokens))
     is_tree = prefers_tree(forward, distinct)
+    if packs_short and getattr(forward, "reads_trees", False):
+        is_tree |= int(distinct.prompt_mask.sum() + distinct.completion_mask.sum()) <= SHORT_BATCH
 
     def compute(part: Tokens, rows: slice) -> torch.Tensor:
         """Score one micro-batch, the slice `rows` of the distinct rows, in chunks if its logits do not fit at once."""

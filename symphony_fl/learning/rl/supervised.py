@@ -87,7 +87,9 @@ class Supervision:
             score = partial(
                 _score_targets, part.completion_ids, [offsets[task.skill] for task in tasks[selected]]
             )
-            logprobs = score_tokens(gradient.policy.forward(train=True), part.tokens, score)
+            logprobs = score_tokens(
+                gradient.policy.forward(train=True), part.tokens, score, packs_short=not settings.prompts
+            )
             loss = -(logprobs * part.completion_mask).sum()
             meter.add("supervised/loss", float(loss.detach()), int(part.completion_mask.sum()))
             yield self.weight * loss / total

@@ -10,6 +10,9 @@ This is Muon (Jordan et al., 2024) in the metric of K-FAC (Martens and Grosse, a
 a multiple of the identity, and takes one subspace iteration per step (Povey et al., arXiv 1410.7455). Departure: each
 token's vector is normalized, since a few tokens would otherwise decide C. C never leaves the agent.
 
+A step of one factor is multiplied by the other. Its length therefore falls as both grow, which keeps the change of B A
+in proportion to the learning rate: with steps of a fixed length, a run starts slowly and then oscillates.
+
 Shapes: F factors of one shape, R rank, D inputs of A or outputs of B, K directions, N tokens.
 """
 
@@ -17,7 +20,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 import numpy as np
 import torch
@@ -86,8 +89,11 @@ class Whitened(AdamW):
         self, policy: Policy, *, rate: float, betas: tuple[float, float], weight_decay: float
     ) -> None:
         super().__init__(policy.parameters(), rate=rate, betas=betas, weight_decay=weight_decay)
-        named = zip(policy.layout.names, self._parameters, strict=True)
-        self._transposed: set[torch.Tensor] = {one for name, one in named if ".lora_B." in name}
+        named = dict(zip(policy.layout.names, self._parameters, strict=True))
+        self._pairs = [
+            (named[name], named[name.replace(".lora_A.", ".lora_B.")]) for name in named if ".lora_A." in name
+        ]
+        self._transposed: set[torch.Tensor] = {b for _, b in self._pairs}
         observable = policy.list_linear_factors()
         groups: dict[torch.Size, list[torch.Tensor]] = defaultdict(list)
         for factor in self._parameters:
@@ -120,8 +126,9 @@ class Whitened(AdamW):
         """Update the parameters, unless none has a gradient."""
         if all(one.grad is None for one in self._parameters):
             return
+        lengths = self._compute_lengths()
         for factors, moments in self._groups:
-            self._step_group(factors, moments)
+            self._step_group(factors, moments, lengths)
         super().step()
 
     def dump_axes(self) -> np.ndarray:
@@ -137,7 +144,21 @@ class Whitened(AdamW):
         for (_, moments), part in zip(self._groups, torch.tensor(axes).split_with_sizes(sizes), strict=True):
             moments.axes_FKD.copy_(part.view_as(moments.axes_FKD))
 
-    def _step_group(self, factors: Sequence[torch.Tensor], moments: SecondMoments) -> None:
+    def _compute_lengths(self) -> dict[torch.Tensor, torch.Tensor]:
+        """Return the root mean square of each factor's step, in whitened coordinates."""
+        change = WHITENED_GAIN * self.rate
+        lengths: dict[torch.Tensor, torch.Tensor] = {}
+        for a, b in self._pairs:
+            size = a.square().mean().sqrt() + b.square().mean().sqrt()
+            lengths |= dict.fromkeys((a, b), change / (size + math.sqrt(change)))
+        return lengths
+
+    def _step_group(
+        self,
+        factors: Sequence[torch.Tensor],
+        moments: SecondMoments,
+        lengths: Mapping[torch.Tensor, torch.Tensor],
+    ) -> None:
         """Update factors of one shape, and consume their gradients."""
         momenta = []
         for factor in factors:
@@ -148,10 +169,10 @@ class Whitened(AdamW):
             factor.grad = None
         moments.update(max(RENEWAL, 1 / (float(self.state[factors[0]]["step"]) + PRIOR_STEPS)))
         steps_FRD = orthogonalize(torch.stack(momenta), moments)
-        length = self.rate * WHITENED_GAIN * math.sqrt(steps_FRD.shape[2])
+        steps_FRD *= math.sqrt(steps_FRD.shape[2])
         for factor, step_RD in zip(factors, steps_FRD, strict=True):
             factor.mul_(1 - self.rate * self._weight_decay)
-            factor.sub_(self._orient(factor, step_RD), alpha=length)
+            factor.sub_(self._orient(factor, step_RD) * lengths[factor])
 
     def _orient(self, factor: torch.Tensor, values: torch.Tensor) -> torch.Tensor:
         """Convert between the factor's shape and [R, D]."""

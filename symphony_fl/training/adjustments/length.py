@@ -16,8 +16,10 @@ from symphony_fl.training.draft import Draft
 from symphony_fl.training.duration import Durations, estimate_durations
 from symphony_fl.training.facts import Facts
 from symphony_fl.training.length import (
+    MAX_DENSE_ROUNDS,
     RunLength,
     choose_length,
+    count_epoch_rounds,
     count_needed_rounds,
 )
 
@@ -79,7 +81,8 @@ def _find_fixed_rounds(facts: Facts, draft: Draft) -> int | None:
     if facts.source.rounds or draft.recipe.privacy.epsilon:  # a private run fills the time with its batch
         return default
     if facts.on_devices:  # a sample does not show the size of the devices' data
-        return max(default, count_needed_rounds(draft.recipe))
+        epoch = math.ceil(count_epoch_rounds(draft.recipe, facts.member_rows or [0]))
+        return max(default, count_needed_rounds(draft.recipe), min(epoch, MAX_DENSE_ROUNDS))
     return None
 
 

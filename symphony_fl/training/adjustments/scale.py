@@ -19,8 +19,6 @@ def scale_learner(facts: Facts, draft: Draft) -> Iterator[Choice]:
     scale = facts.scale
     learner = draft.values["learner"]
     factor = scale.target_factor if facts.is_supervised else scale.rate_factor
-    if getattr(draft.recipe.learner, "optimizer", "") == "whitened":
-        factor = scale.whitened_factor
     rate = float(f"{learner['learning_rate'] * factor:.2g}")
     if rate != learner["learning_rate"]:
         reason = f"The number and size of the weights allow {factor:.2g} of the preset's {learner['learning_rate']:g}."
