@@ -20,8 +20,7 @@ from symphony_fl.learning.step_hook import run_step_hook
 from symphony_fl.serving.answer_reader import AnswerReader
 
 MAX_ROWS = 50
-MIN_ROWS = 16
-SCORED_LABELS = 1000  # over all rows, since each label costs a pass over its tokens
+MAX_LABELS = 20  # a prompt lists no more, and each costs a pass over its tokens
 
 
 def score_likeliest_labels(
@@ -29,14 +28,15 @@ def score_likeliest_labels(
 ) -> dict[str, float]:
     """Return the accuracy on a sample of the rows if the likeliest label replaces every answer that names none.
 
-    The result is empty unless the run's only skill is a classifier.
+    The result is empty unless the run's only skill is a classifier with few labels.
     """
     skill = get_skill(recipe.tasks.skills[0])
     reader = AnswerReader(recipe, skill)
     if len(recipe.tasks.skills) > 1 or not (recipe.tasks.rows and reader.is_classifier and answers.by_index):
         return {}
-    affordable = SCORED_LABELS // len(recipe.tasks.rows[0].labels)
-    rows = answers.sample_rows(min(MAX_ROWS, max(MIN_ROWS, affordable)))
+    if len(recipe.tasks.rows[0].labels) > MAX_LABELS:
+        return {}
+    rows = answers.sample_rows(MAX_ROWS)
     form = task_form(recipe)
 
     def score_rows(_: int) -> float:

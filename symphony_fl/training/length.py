@@ -64,8 +64,9 @@ def choose_length(
     if is_default and get_source(recipe.tasks.rows[0]).is_generated:
         wanted = GENERATED_ROUNDS
     needed = count_needed_rounds(recipe)
-    if is_default and getattr(recipe.learner, "optimizer", "") == "whitened" and wanted > MAX_DENSE_ROUNDS:
-        wanted = MAX_DENSE_ROUNDS
+    is_dense = getattr(recipe.learner, "optimizer", "") == "whitened"
+    if is_default and is_dense and not minutes and wanted > max(MAX_DENSE_ROUNDS, needed):
+        wanted = max(MAX_DENSE_ROUNDS, needed)
         note = (
             f"a default run has at most {wanted} rounds, to limit its traffic; --epochs sets another length"
         )

@@ -17,12 +17,16 @@ import torch
 from empty_store import empty_store
 from family_models import FAMILIES, save_family
 from in_this_process import play
+from peft import PeftModel
 from trained_run import write_rows
 
 from scripts.measure.serving import Card, read_rows, serve_ollama
-from symphony_fl.build.learners import recipe_policy, recipe_start, task_form
+from symphony_fl.build.learners import recipe_learner, recipe_policy, recipe_start, task_form
 from symphony_fl.cli.main import main
 from symphony_fl.learning.model.adapters import release_models
+from symphony_fl.learning.model.layer_names import list_layer_numbers
+from symphony_fl.learning.model.model_check import ModelError
+from symphony_fl.learning.model.modules.peft_adapters import share_weights
 from symphony_fl.learning.skills import SKILLS, get_skill
 from symphony_fl.learning.skills.requested import requested_task
 from symphony_fl.serving.finished_run import FinishedRun
@@ -173,3 +177,26 @@ def test_transformers_4_computes_the_trained_logits(run, tmp_path):
         command, env=os.environ | {"PYTHONPATH": os.environ["SYMPHONY_TEST_TRANSFORMERS4"]}, check=True
     )
     torch.testing.assert_close(torch.load(tmp_path / "logits.pt"), run.logits, atol=1e-3, rtol=0)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("layers", [0, 1])
+def test_the_default_step_lowers_the_loss(run, layers):
+    request = TrainRequest(
+        [str(run.folder / "family.csv")], run.recipe.model.name, 1, overrides=[f"adapter.layers={layers}"]
+    )
+    recipe = plan_training(request, print)
+    if layers and "MoE" in run.name:
+        with pytest.raises(ModelError, match="experts in all layers"):
+            recipe_policy(recipe)
+        return
+    policy = recipe_policy(recipe)
+    policy.set(policy.initial(0))
+    learner = recipe_learner(recipe, policy, 0, None, {})
+    first, second = (learner.improve(round, 2).figures["supervised/loss"] for round in (1, 2))
+    assert second < first
+    policy.save(run.folder / "saved")
+    loaded = PeftModel.from_pretrained(share_weights(policy.base.model), run.folder / "saved")
+    torch.testing.assert_close(compute_logits(loaded, run.ids), compute_logits(policy.model, run.ids))
+    if layers:
+        assert len(list_layer_numbers(name for name, _ in loaded.named_parameters() if ".lora_" in name)) == 1

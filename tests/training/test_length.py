@@ -39,7 +39,7 @@ def test_the_default_is_one_epoch(size):
 def test_the_default_cap_is_stated(size):
     recipe, text = size(64 + 4800)
     assert recipe.rounds == 19 and "19 rounds on 19% of the training rows (912 of 4,800)" in text
-    assert "the default cap of 25 minutes applies: 100 rounds would take about 101 min" in text
+    assert "the default cap of 25 minutes applies: 36 rounds would take about 37 min" in text
 
 
 def test_a_small_file_gets_several_epochs(size):

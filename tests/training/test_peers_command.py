@@ -131,6 +131,20 @@ def test_the_lobby_bounds_labels_and_admits_each_invitation_once(lobby, open_end
     assert lobby.wait() == ["late", "money", *many]
 
 
+def test_a_shared_count_sets_the_weights_and_the_length(task, lobby, open_endpoint):
+    endpoint, did = open_endpoint("friend")
+    joiner = Joiner(endpoint, lobby.invitations[0], did)
+    for count in (0, 10**10):
+        with pytest.raises(InvitationRejectedError):
+            joiner.share_rows(count)
+    joiner.share_rows(1200)
+    assert lobby.rows == {1: 1200}
+    draft, _ = shared_task.plan_shared_task(task, print)
+    final, _ = shared_task.plan_shared_task(replace(task, member_rows=(60, 1200, 60)), print)
+    assert (final.learner.weights, final.rounds, final.identity) == ([1, 4, 1], 25, draft.identity)
+    assert shared_task.describe_task(final)["weights"].startswith("17%, 67%, 17%")
+
+
 def test_labels_are_merged_by_spelling_and_stay_text(task, folder):
     draft, bindings = shared_task.plan_shared_task(task, print)
     theirs = replace(

@@ -72,7 +72,7 @@ def test_held_out_is_reported_not_to_limit_a_test_file(plan, write_tickets):
     assert any("tasks.held_out does not limit test data" in line for line in lines)
 
 
-@pytest.mark.parametrize(("labels", "step"), [(20, (2, 4, 8)), (21, (1, 2, 16))])
+@pytest.mark.parametrize(("labels", "step"), [(20, (0, 4, 8)), (21, (0, 2, 16))])
 def test_labels_that_the_prompt_omits_are_taught_by_targets(plan, tmp_path, labels, step):
     file = tmp_path / "rows.csv"
     file.write_text("text,label\n" + "".join(f"t{n},{chr(97 + n % labels) * 3}\n" for n in range(300)))

@@ -76,6 +76,7 @@ class Jobs:
         )
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("symphony_fl.training.scaling.read_model_metadata", lambda *_: metadata)
+            patch.setattr("symphony_fl.training.scaling.read_weight_scale", lambda *_: 0.19)
             patch.setattr("symphony_fl.training.precision.has_amx", lambda: False)
             if name == "private":
                 patch.setattr("symphony_fl.learning.privacy.counts.draw_noise", lambda epsilon: 0)

@@ -1,0 +1,110 @@
+"""Runs on answers: their step, their rate for the model's weights, and agents with unequal rows."""
+
+import numpy as np
+import pytest
+from empty_store import empty_store
+from in_this_process import play
+from random_models import character_tokenizer, random_model
+from safetensors.numpy import load_file
+
+from symphony_fl.build.weights import count_targets, fit_weights
+from symphony_fl.config.recipe import RecipeError
+from symphony_fl.learning.model.weight_scale import read_weight_scale
+from symphony_fl.metrics.history import History
+from symphony_fl.reports.tables import summary_table
+from symphony_fl.storage.checkpoints import read_committed_adapter
+from symphony_fl.training.plan import TrainRequest, plan_training
+
+
+@pytest.fixture
+def run(plan, tmp_path):
+    tracking = [f"tracking.uri={empty_store(tmp_path)}", "tracking.plots=false", "tracking.agents=false"]
+
+    def train(name, data, *overrides):
+        return play(plan(data, *tracking, "rounds=1", "tasks.validation=0", *overrides), tmp_path / name)
+
+    return train
+
+
+@pytest.mark.parametrize(
+    ("override", "prompts", "optimizer"),
+    [
+        ("seed=1", 0, "whitened"),
+        ("strategy=fedavg", 0, "whitened"),
+        ("exchange.selection.density=0.1", 0, "adamw"),
+        ("agents=12", 0, "adamw"),
+        ("learner.prompts=2", 2, "adamw"),
+        ("learner.kl=0.1", 2, "adamw"),
+        ("reward.weight=0.5", 2, "adamw"),
+    ],
+)
+def test_the_step_gives_way_to_the_users_options(plan, write_tickets, override, prompts, optimizer):
+    learner = plan(write_tickets(), override).learner
+    assert (learner.prompts, learner.optimizer) == (prompts, optimizer)
+
+
+@pytest.mark.parametrize(
+    ("overrides", "message"),
+    [
+        ("learner.prompts=0 learner.supervised=0", "unless learner.supervised"),
+        ("learner.prompts=0 learner.samples=3", "learner.samples: has no effect"),
+        ("learner.optimizer=whitened adapter.kind=lora_sb", "needs adapter.kind"),
+        ("learner.weights=[1,2]", "each of 4 agents"),
+        ("learner.weights=[1,1,1,0]", "positive"),
+        ("learner.weights=[1,1,1,5]", "4 times the median"),
+        ("learner.weights=[1,1,1,2] exchange.robust=median", "treats all updates alike"),
+    ],
+)
+def test_unusable_options_are_rejected(plan, write_tickets, overrides, message):
+    with pytest.raises(RecipeError, match=message):
+        plan(write_tickets(), *overrides.split())
+
+
+@pytest.mark.parametrize(("size", "rate"), [(0.02, 5e-4), (0.2, 4e-3), (1.0, 4e-3)])
+def test_the_rate_follows_the_size_of_the_weights(tmp_path, write_tickets, size, rate):
+    model = random_model("llama", initializer_range=size, num_hidden_layers=12, max_position_embeddings=512)
+    model.bfloat16().save_pretrained(tmp_path / "model", max_shard_size="100KB")
+    character_tokenizer().save_pretrained(tmp_path / "model")
+    recipe = plan_training(TrainRequest([write_tickets()], str(tmp_path / "model")), print)
+    assert (recipe.learner.learning_rate, recipe.adapter.layers) == (rate, 8)
+
+
+@pytest.mark.parametrize("content", [b"", b"\xff" * 20, b"\x02" + bytes(7) + b"{}"])
+def test_a_corrupt_checkpoint_has_no_scale(tmp_path, content):
+    (tmp_path / "model.safetensors").write_bytes(content)
+    assert read_weight_scale(str(tmp_path)) is None
+
+
+def test_a_claim_is_capped():
+    assert fit_weights([100, 150]) == []
+    assert fit_weights([1, 100, 200, 10**9]) == [0.25, 1, 2, 4]
+
+
+def test_gossip_weighs_unequal_files_as_flowers_fedavg_does(plan, run, write_tickets, tmp_path):
+    files = [write_tickets("few.csv", range(30)), write_tickets("many.csv", range(30, 400))]
+    recipe = plan(files)
+    assert [count_targets(recipe, agent) for agent in (0, 1)] == [3, 13]
+    run("gossip", files, "exchange.codec=float32")
+    run("fedavg", files, "strategy=fedavg")
+    run("isolated", files, "strategy=isolated")
+    few, many = (read_committed_adapter(tmp_path / f"isolated/agents/000{agent}")[0] for agent in (0, 1))
+    for name in ("gossip", "fedavg"):
+        tensors = load_file(tmp_path / name / "agents/0000/adapter/adapter_model.safetensors")
+        merged = np.concatenate([tensors[key].ravel() for key in sorted(tensors)])
+        np.testing.assert_allclose(merged, 0.2 * few + 0.8 * many, atol=1e-5)
+
+
+def test_a_run_reports_a_fair_start_and_no_sampled_reward(run, write_tickets, tmp_path):
+    result = run("run", write_tickets(), "agents=1")
+    assert result["likeliest_before"] > result["accuracy_before"] == 0
+    assert "by the likeliest label" in summary_table(result)
+    assert not History(tmp_path / "run/history.jsonl").mean("train", "reward/local")
+
+
+def test_too_long_steps_are_shortened_and_reported(run, write_tickets, tmp_path, caplog):
+    run("first", write_tickets(), "agents=1", "learner.steps=30")
+    wild = "agents=1", f"adapter.start={tmp_path / 'first'}", "learner.learning_rate=0.5"
+    unchecked = run("unchecked", write_tickets(), *wild, "learner.backtrack=false")
+    assert "were shortened" not in caplog.text
+    assert run("checked", write_tickets(), *wild)["loss_after"] < unchecked["loss_after"]
+    assert "were shortened" in caplog.text
