@@ -120,7 +120,7 @@ JOBS = {
         prepare_snips,
         {
             "FedAvg in bfloat16": ("strategy=fedavg", "strategy.dtype=bfloat16"),
-            "GRPO at 1% of its weight": ("learner.supervised_weight=100",),  # Adam cancels the scale
+            "GRPO beside the targets": ("learner.prompts=2", "learner.optimizer=whitened"),
         },
     ),
     "banking77": Job("77 labels", "banking77", prepare_banking),

@@ -27,6 +27,7 @@ PLANNED_SHARE = (
 MIN_ROUNDS = 14  # of a default run; one epoch of a small file is too few steps
 TARGETS_PER_LABEL = 50  # of all agents together
 JSON_EPOCHS = 3  # with fewer, a small model fills optional fields that should be left out
+WHITENED_JSON_EPOCHS = 2
 MAX_DENSE_ROUNDS = 36  # of a default run that sends every parameter: under 15 MB for four small agents
 GENERATED_ROUNDS = 100  # if the time allows; generated questions have no epoch
 VALIDATION_SHARE = 0.15  # of the training time, at most
@@ -64,8 +65,7 @@ def choose_length(
     if is_default and get_source(recipe.tasks.rows[0]).is_generated:
         wanted = GENERATED_ROUNDS
     needed = count_needed_rounds(recipe)
-    is_dense = getattr(recipe.learner, "optimizer", "") == "whitened"
-    if is_default and is_dense and not minutes and wanted > max(MAX_DENSE_ROUNDS, needed):
+    if is_default and _is_whitened(recipe) and not minutes and wanted > max(MAX_DENSE_ROUNDS, needed):
         wanted = max(MAX_DENSE_ROUNDS, needed)
         note = (
             f"a default run has at most {wanted} rounds, to limit its traffic; --epochs sets another length"
@@ -156,7 +156,8 @@ def count_needed_rounds(recipe: Recipe) -> int:
     if targets := getattr(recipe.learner, "supervised", 0):
         wanted = TARGETS_PER_LABEL * len(rows.labels) / recipe.agents
         if rows.metric == "json" and not recipe.tasks.thinking:
-            wanted = JSON_EPOCHS * max(
+            epochs = WHITENED_JSON_EPOCHS if _is_whitened(recipe) else JSON_EPOCHS
+            wanted = epochs * max(
                 size * targets / count_targets(recipe, n) for n, size in enumerate(count_rows(recipe))
             )
         needed = max(needed, min(LARGE_STEPS, math.ceil(wanted / targets)))
@@ -184,6 +185,10 @@ def count_epoch_rounds(recipe: Recipe, sizes: Sequence[int]) -> float:
     if not count_draws(recipe):
         return 1
     return max(size / count_draws(recipe, agent) for agent, size in enumerate(sizes))
+
+
+def _is_whitened(recipe: Recipe) -> bool:
+    return getattr(recipe.learner, "optimizer", "") == "whitened"
 
 
 def _choose_interval(rounds: int, durations: Durations) -> int:

@@ -60,7 +60,7 @@ def test_unusable_options_are_rejected(plan, write_tickets, overrides, message):
         plan(write_tickets(), *overrides.split())
 
 
-@pytest.mark.parametrize(("size", "rate"), [(0.02, 5e-4), (0.2, 4e-3), (1.0, 4e-3)])
+@pytest.mark.parametrize(("size", "rate"), [(0.02, 2.5e-4), (0.2, 2e-3), (1.0, 2e-3)])
 def test_the_rate_follows_the_size_of_the_weights(tmp_path, write_tickets, size, rate):
     model = random_model("llama", initializer_range=size, num_hidden_layers=12, max_position_embeddings=512)
     model.bfloat16().save_pretrained(tmp_path / "model", max_shard_size="100KB")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 
 from symphony_fl.build.model_size import read_model_shape
@@ -18,6 +19,7 @@ SAMPLING_OPTIONS = (
 ).split()
 LAYER_SHARE = 1 / 3
 MIN_LAYERS = 8
+FULL_RATE_ROWS = 128  # of all agents in a step, from which whitened steps take the preset's rate
 _SELECTORS = ("memory", "curriculum", "reward")
 
 
@@ -59,10 +61,22 @@ def choose_optimizer(facts: Facts, draft: Draft) -> Iterator[Choice]:
     ):
         return
     yield from choices
+    yield _choose_rate(draft)
     shape = read_model_shape(recipe)
     if shape and shape.layers > MIN_LAYERS and not (recipe.adapter.start or _has_experts(facts)):
         reason = "The backward pass ends at the first adapted layer, and updates are smaller."
         yield Choice("adapter.layers", max(MIN_LAYERS, round(LAYER_SHARE * shape.layers)), reason)
+
+
+def _choose_rate(draft: Draft) -> Choice:
+    """Lower the rate with the root of the rows that the agents average in a step."""
+    learner = draft.values["learner"]
+    agents = 1 if draft.recipe.strategy.name == "isolated" else draft.recipe.agents
+    rows = agents * (learner.get("supervised") or learner["prompts"])
+    rate = learner["learning_rate"] * min(1.0, math.sqrt(rows / FULL_RATE_ROWS))
+    return Choice(
+        "learner.learning_rate", float(f"{rate:.2g}"), "A step on fewer rows is noisier, so it is shorter."
+    )
 
 
 def _suits_whitening(facts: Facts, draft: Draft) -> bool:
