@@ -18,7 +18,7 @@ from symphony_fl.training.plan import TrainRequest, plan_training
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 COMMON = """rounds=10 selfplay=none reward=local tasks.validation=0 limits.threads=1 limits.at_once=1
-    tracking.plots=false tracking.agents=false"""
+    tracking.plots=false tracking.agents=false learner.weights=[] learner.backtrack=false"""
 JOBS = {  # partition, row options and overrides
     "snips": ("dirichlet:0.1", {}, "learner.prompts=1 learner.samples=2"),
     "reward": ("iid", {}, "learner.supervised=0 learner.prompts=6 curriculum=uniform"),

@@ -113,6 +113,10 @@ ALONE = (
     "rounds=22",
     "tasks.patience=0",
 )
+JOINING = {  # the pooled learner takes the steps of all four agents
+    "isolated": ("strategy=isolated",),
+    "one pooled learner": ("agents=1", "learner.steps=12"),
+}
 JOBS = {
     "snips": Job(
         "Seven labels",
@@ -123,11 +127,17 @@ JOBS = {
             "GRPO beside the targets": ("learner.prompts=2", "learner.optimizer=whitened"),
         },
     ),
-    "banking77": Job("77 labels", "banking77", prepare_banking),
+    "banking77": Job(
+        "77 labels",
+        "banking77",
+        prepare_banking,
+        JOINING | {"skewed labels": ("tasks.rows.partition=dirichlet", "tasks.rows.concentration=0.1")},
+    ),
     "slurp": Job(
         "Sentences to JSON",
         "slurp",
         partial(prepare_converted, "slurp"),
+        JOINING,
         alternative=("linear tagger", tag_linearly),
     ),
     "reading": Job(

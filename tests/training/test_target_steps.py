@@ -32,6 +32,8 @@ def run(plan, tmp_path):
         ("seed=1", 0, "whitened"),
         ("strategy=fedavg", 0, "whitened"),
         ("exchange.selection.density=0.1", 0, "adamw"),
+        ("exchange.codec=int8", 0, "adamw"),
+        ("learner.schedule=constant", 0, "adamw"),
         ("agents=12", 0, "adamw"),
         ("learner.prompts=2", 2, "adamw"),
         ("learner.kl=0.1", 2, "adamw"),
@@ -84,9 +86,9 @@ def test_gossip_weighs_unequal_files_as_flowers_fedavg_does(plan, run, write_tic
     files = [write_tickets("few.csv", range(30)), write_tickets("many.csv", range(30, 400))]
     recipe = plan(files)
     assert [count_targets(recipe, agent) for agent in (0, 1)] == [3, 13]
-    run("gossip", files, "exchange.codec=float32")
+    run("gossip", files, "exchange.codec=float32", "learner.optimizer=whitened")
     run("fedavg", files, "strategy=fedavg")
-    run("isolated", files, "strategy=isolated")
+    run("isolated", files, "strategy=isolated", f"learner.learning_rate={recipe.learner.learning_rate}")
     few, many = (read_committed_adapter(tmp_path / f"isolated/agents/000{agent}")[0] for agent in (0, 1))
     for name in ("gossip", "fedavg"):
         tensors = load_file(tmp_path / name / "agents/0000/adapter/adapter_model.safetensors")

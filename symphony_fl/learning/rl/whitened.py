@@ -11,7 +11,7 @@ a multiple of the identity, and takes one subspace iteration per step (Povey et 
 token's vector is normalized, since a few tokens would otherwise decide C. C never leaves the agent.
 
 A step of one factor is multiplied by the other. Its length therefore falls as both grow, which keeps the change of B A
-in proportion to the learning rate: with steps of a fixed length, a run starts slowly and then oscillates.
+in proportion to the learning rate.
 
 Shapes: F factors of one shape, R rank, D inputs of A or outputs of B, K directions, N tokens.
 """

@@ -57,7 +57,7 @@ def choose_optimizer(facts: Facts, draft: Draft) -> Iterator[Choice]:
         if whitened.departs("exchange.selection"):
             choices = select_parts("text", "whitened")
     elif not _suits_whitening(facts, draft) or whitened.departs(
-        "learner.optimizer", "exchange.selection", "exchange.rule"
+        "learner.optimizer", "exchange.selection", "exchange.rule", "exchange.codec"
     ):
         return
     yield from choices
@@ -88,6 +88,8 @@ def _suits_whitening(facts: Facts, draft: Draft) -> bool:
     if adapter.kind != "lora" or adapter.targets != ["all-linear"] or (adapter.start and not adapter.layers):
         return False
     if recipe.strategy.name == "async_gossip" or (recipe.gossips and recipe.exchange.rule.name != "epidemic"):
+        return False
+    if getattr(recipe.learner, "schedule", "") != "linear":  # steps of full length never settle
         return False
     return bool(facts.rows.labels) or facts.rows.metric == "json"
 
