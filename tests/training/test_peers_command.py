@@ -42,9 +42,11 @@ def folder(tmp_path_factory, monkeypatch):
     return path
 
 
-def write_rows(name, *labels, header=("text", "label")):
+def write_rows(name, *labels, header=("text", "label"), count=60):
     with open(name, "w", newline="") as file:
-        csv.writer(file).writerows([header, *((f"{name} {n}", labels[n % len(labels)]) for n in range(60))])
+        csv.writer(file).writerows(
+            [header, *((f"{name} {n}", labels[n % len(labels)]) for n in range(count))]
+        )
     return name
 
 
@@ -95,6 +97,15 @@ def test_nothing_is_shared_without_consent_and_usable_data(
         == 2
     )
     assert message in "".join(capsys.readouterr()) and not lobby.lines
+
+
+def test_a_large_file_gets_a_note_before_the_consent(lobby, capsys):
+    data = write_rows("theirs.csv", "late", count=1200)
+    assert (
+        main(["up", "--join", f"peers.{lobby.invitations[0]}", "--device", "d", *LOCAL, "--data", data]) == 2
+    )
+    assert "at most 336 of your 1,200 rows; with --share-count" in capsys.readouterr().out
+    assert not lobby.rows
 
 
 def test_yes_is_no_consent_to_real_cells(folder, chat_model, open_endpoint, monkeypatch, capsys):
@@ -208,7 +219,7 @@ def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, 
             lines.append(line)
         return line
 
-    write_rows("mine.csv", "late", "money"), write_rows("theirs.csv", "late", "login")
+    write_rows("mine.csv", "late", "money"), write_rows("theirs.csv", "late", "login", count=180)
     for home in "ab":
         empty_store(private_folder(folder / home))
     with ExitStack() as stack:
@@ -224,10 +235,11 @@ def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, 
             "tracking.plots=false",
         )
         command = shlex.split(read_until(founder, "symphony up").replace(" FILE", " theirs.csv"))[1:]
-        for process in (start("b", *command, "--yes"), founder):
+        for process in (start("b", *command, "--yes", "--share-count"), founder):
             output = process.stdout.read()
             assert process.wait() == 0, output
-            assert "agreed labels: 'late', 'login', 'money'" in output and "round 2/2" in output
+            assert "'late', 'login', 'money'" in output and "round 2/2" in output
+            assert "25%, 75% of the work" in output
     for home in "ab":
         monkeypatch.setenv("SYMPHONY_HOME", str(folder / home))
         assert main(["runs"]) == 0 and "completed" in capsys.readouterr().out
