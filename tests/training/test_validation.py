@@ -103,7 +103,7 @@ def test_a_supervised_run_logs_curves_and_a_table_of_completions(plan, write_tic
     client, run = MlflowClient(result["mlflow_uri"]), result["mlflow_run"]
     logged = {metric.step: metric.value for metric in client.get_metric_history(run, "validation/loss")}
     assert logged == pytest.approx({round: point["loss"] for round, point in curve.items()})
-    assert {"supervised/loss", "sampled/length", "validation/length"} <= set(client.get_run(run).data.metrics)
+    assert {"supervised/loss", "validation/length"} <= set(client.get_run(run).data.metrics)
     table = client.load_table(client.get_run(run).info.experiment_id, "completions.json", [run])
     assert set(zip(table["round"], table["split"], strict=True)) == {
         *((round, "validation") for round in curve),

@@ -12,7 +12,7 @@ from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.whitened import DAMPING, SecondMoments, orthogonalize
 
-PAIRS = [("raintoday", "skyandclouds"), ("playmusic", "asongforyoua")]
+PAIRS = [("1234+567=", "180123456789"), ("9870+321=", "101918273645")]
 
 
 def build_gradient(base, **options):
