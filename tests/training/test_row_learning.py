@@ -80,7 +80,7 @@ def test_supervised_targets_teach_labels_that_are_never_sampled(
     plan, write_tickets, make_learner, supervised, learns
 ):
     recipe = plan(
-        write_tickets(), "selfplay=none", f"learner.supervised={supervised}", "learner.learning_rate=0.01"
+        write_tickets(), "learner.prompts=2", f"learner.supervised={supervised}", "learner.learning_rate=0.01"
     )
     learner = make_learner(recipe)
     learner.improve(1, 60 if learns else 20)

@@ -26,7 +26,8 @@ _SELECTORS = ("memory", "curriculum", "reward")
 def drop_sampling(facts: Facts, draft: Draft) -> Iterator[Choice]:
     """Train on the targets alone, unless the run or the user needs samples. Raises RecipeError."""
     recipe = draft.recipe
-    if not (uses_own_loop(recipe) and getattr(recipe.learner, "supervised", 0)) or recipe.privacy.epsilon:
+    targets: int = getattr(recipe.learner, "supervised", 0)
+    if not (uses_own_loop(recipe) and targets) or recipe.privacy.epsilon:
         return
     choices = select_parts("text", "unsampled")
     choices += [Choice(section, REMOVED, "It needs the rewards of samples.") for section in _SELECTORS]
