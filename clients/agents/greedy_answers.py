@@ -15,6 +15,7 @@ from typing import Any, cast
 
 from clients.agents.shared_work import compute_parts
 from symphony_fl.build.learners import grpo_settings, task_form
+from symphony_fl.build.validation_checks import LOSS_ROWS
 from symphony_fl.config.options import Recipe
 from symphony_fl.exchange.flat import digest
 from symphony_fl.learning.degeneration import find_signs, measure_degeneration
@@ -25,7 +26,6 @@ from symphony_fl.learning.rl.supervised import measure_loss
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.reward_functions import clean_metric_name
-from symphony_fl.metrics.validation import LOSS_ROWS
 from symphony_fl.storage.completions import Completion
 
 BATCH = 256

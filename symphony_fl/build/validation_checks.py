@@ -8,6 +8,7 @@ from symphony_fl.build.sources import (
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 
+LOSS_ROWS = 256  # of the held-out rows, on which an evaluation measures the loss
 STOPPABLE_STRATEGIES = ("gossip", "isolated", "fedavg")
 
 

@@ -8,7 +8,6 @@ from statistics import fmean
 
 from symphony_fl.metrics.history import History
 
-LOSS_ROWS = 256  # at most, on which an evaluation measures the loss
 PREFIX = "validation/"
 MIN_GAIN = 0.01  # share of the best loss, or of the reward gained so far, by which a validation must improve
 

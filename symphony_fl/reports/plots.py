@@ -62,7 +62,7 @@ def run_figures(history: History, recipe: Recipe) -> Mapping[str, Callable[[], F
     plots: dict[str, tuple[str, Draw]] = {
         "accuracy_by_round": ("Held-out accuracy", _plot_accuracy_by_round),
         "accuracy_by_bytes": ("Accuracy vs. communication", _plot_accuracy_by_bytes),
-        "reward": ("Training reward", _plot_reward),
+        "reward": ("Training loss" if _has_only_targets(history) else "Training reward", _plot_reward),
         "drift": ("Parameter drift between agents", _plot_drift),
         "skills": (
             "Final held-out accuracy (outlined: an agent's own skills)",
@@ -230,8 +230,19 @@ def _plot_accuracy_by_bytes(history: History, axes: Axes) -> None:
     zoom(axes, _list_values(history, "evaluate", "accuracy/mean"))
 
 
+def _has_only_targets(history: History) -> bool:
+    return bool(history.mean("train", "supervised/loss")) and not history.mean("train", "reward/local")
+
+
 def _plot_reward(history: History, axes: Axes) -> None:
-    """Plot the agents' training reward by round, and the mean held-out reward if it was measured."""
+    """Plot the agents' training reward by round, and the mean held-out reward if it was measured.
+
+    A run without sampling has its loss instead.
+    """
+    if _has_only_targets(history):
+        _plot_lines(history, axes, "train", "supervised/loss")
+        axes.set(ylabel="loss per answer token")
+        return
     _plot_lines(history, axes, "train", "reward/local")
     axes.set(ylabel="mean reward of the round's rollouts")
     held_out = history.mean("evaluate", "reward/held_out")

@@ -24,6 +24,7 @@ from symphony_fl.build.sources import (
     find_starting_source,
     get_source,
 )
+from symphony_fl.build.validation_checks import LOSS_ROWS
 from symphony_fl.config.learning import SelfPlayOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.free_memory import count_cores
@@ -32,7 +33,6 @@ from symphony_fl.learning.model.memory_budget import CPU_PASS_BYTES, EFFICIENT_C
 from symphony_fl.learning.model.model_check import chosen_device
 from symphony_fl.learning.model.model_metadata import read_model_metadata
 from symphony_fl.learning.privacy.pass_size import count_sampled_units, fit_records
-from symphony_fl.metrics.validation import LOSS_ROWS
 from symphony_fl.training.scaling import count_parameters
 
 if TYPE_CHECKING:

@@ -193,8 +193,10 @@ def test_the_default_step_lowers_the_loss(run, layers):
     policy = recipe_policy(recipe)
     policy.set(policy.initial(0))
     learner = recipe_learner(recipe, policy, 0, None, {})
-    first, second = (learner.improve(round, 2).figures["supervised/loss"] for round in (1, 2))
-    assert second < first
+    tasks = list(map(get_skill("family").get_task, range(8)))
+    before = learner.supervision.measure(learner.gradient, tasks)
+    learner.improve(1, 3)
+    assert learner.supervision.measure(learner.gradient, tasks) < before
     policy.save(run.folder / "saved")
     loaded = PeftModel.from_pretrained(share_weights(policy.base.model), run.folder / "saved")
     torch.testing.assert_close(compute_logits(loaded, run.ids), compute_logits(policy.model, run.ids))

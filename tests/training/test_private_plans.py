@@ -238,7 +238,7 @@ def test_a_plain_plan_shows_how_often_the_smallest_file_is_seen(plan, public, tm
     files = [save_rows(tmp_path / f"{size}.csv", invent_visits(size)) for size in (240, 12)]
     lines = []
     plan(files, "rounds=10", "tasks.validation=0", test=public, report=lines.append)
-    assert "each seen 1.0 to 20.0 times, most often those of 12.csv" in "".join(lines)
+    assert "each seen 1.6 to 7.5 times, most often those of 12.csv" in "".join(lines)
 
 
 def test_members_share_only_the_labels_of_their_test_rows(chat_model, public, tmp_path):

@@ -260,7 +260,7 @@ def test_kl_holds_the_policy_back(base: Base) -> None:
     ("options", "message"),
     [
         ({"samples": 1}, "samples 1: must be at least 2"),
-        ({"prompts": 0}, "prompts 0: must be at least 1"),
+        ({"prompts": -1}, "prompts -1: must be at least 0"),
         ({"temperature": 0.0}, "temperature 0.0: must be above 0"),
         ({"normalization": "none"}, "normalization 'none': must be one of"),
         ({"scale_rewards": "batch"}, "scale_rewards 'batch': must be one of"),
