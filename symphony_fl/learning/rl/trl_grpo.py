@@ -98,6 +98,8 @@ class TRLGRPO:
         seed: int,
         config: Mapping[str, Any] | None = None,
     ) -> None:
+        if not settings.prompts:
+            raise ValueError("prompts 0: must be at least 1, because TRL learns only from samples")
         self.policy = policy
         self.sampler = sampler
         self.settings = settings

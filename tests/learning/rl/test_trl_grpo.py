@@ -243,7 +243,7 @@ def test_4_bit_adapter_stays_float32() -> None:
 @pytest.mark.parametrize(
     ("setting", "message"),
     [
-        ({"prompts": 0}, "prompts 0"),
+        ({"prompts": -1}, "prompts -1"),
         ({"samples": 1}, "samples 1"),
         ({"normalization": "mean"}, "normalization 'mean'"),
         ({"scale_rewards": "batch"}, "scale_rewards 'batch'"),
