@@ -157,7 +157,7 @@ def test_supervised_task_targets_end_with_the_templates_end_of_turn(base, monkey
     monkeypatch.setattr(
         supervised,
         "score_tokens",
-        lambda model, tokens, at: trained.append(tokens) or score(model, tokens, at),
+        lambda model, tokens, at, **options: trained.append(tokens) or score(model, tokens, at),
     )
     recipe = load_recipe("smoke", [f"model.name={base.name}", "tasks.skills=[addition]", *CHAT_RUN])
     gradient = PolicyGradient(recipe_policy(recipe), grpo_settings(recipe))
