@@ -165,14 +165,14 @@ class Policy:
         finally:
             self._observer = None
 
-    def list_linear_factors(self) -> frozenset[torch.nn.Parameter]:
-        """Return the trained factors that are linear layers of every token: no cores, experts or routers."""
-        linear = frozenset(one for name, one in self._trained.items() if name.endswith(".weight"))
+    def list_unrouted_factors(self) -> frozenset[torch.nn.Parameter]:
+        """Return the trained factors outside a mixture's experts and routers."""
+        trained = frozenset(self._trained.values())
         if self.modules_because is None:
-            return linear
+            return trained
         from symphony_fl.learning.model.modules.record_gradients import list_routed_parameters
 
-        return linear - list_routed_parameters(self.model)
+        return trained - list_routed_parameters(self.model)
 
     @contextmanager
     def without_adapter(self) -> Iterator[None]:

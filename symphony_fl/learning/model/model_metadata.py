@@ -18,6 +18,7 @@ from safetensors import safe_open
 
 from symphony_fl import registry
 from symphony_fl.learning.model import smollm2
+from symphony_fl.learning.model.layer_names import find_layer
 from symphony_fl.learning.model.model_cache import list_shipped, unpack
 from symphony_fl.learning.model.model_check import ALL_LINEAR, get_plugin_folder, looks_like_folder
 from symphony_fl.learning.model.modules.hub import CONFIG, hub_folder
@@ -110,7 +111,7 @@ class ModelMetadata:
             sum(shape)
             for name, shape in self._unpack_shapes().items()
             if len(shape) == 2
-            and any(part.isdecimal() for part in name.split("."))
+            and find_layer(name) is not None
             and any(target == ALL_LINEAR or name.endswith(f"{target}.weight") for target in targets)
         )
 

@@ -21,12 +21,8 @@ def select_factors(policy: Policy, share: float) -> list[torch.nn.Parameter]:
 
 def drop_routed_factors(policy: Policy, factors: list[torch.nn.Parameter]) -> list[torch.nn.Parameter]:
     """Return the factors outside a mixture's experts and routers, which need a pass per row; all if none remains."""
-    if policy.modules_because is None:
-        return factors
-    from symphony_fl.learning.model.modules.record_gradients import list_routed_parameters  # loads peft
-
-    routed = list_routed_parameters(policy.model)
-    return [one for one in factors if one not in routed] or factors
+    unrouted = policy.list_unrouted_factors()
+    return [one for one in factors if one in unrouted] or factors
 
 
 @contextmanager

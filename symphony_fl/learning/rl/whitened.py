@@ -94,7 +94,7 @@ class Whitened(AdamW):
             (named[name], named[name.replace(".lora_A.", ".lora_B.")]) for name in named if ".lora_A." in name
         ]
         self._transposed: set[torch.Tensor] = {b for _, b in self._pairs}
-        observable = policy.list_linear_factors()
+        observable = policy.list_unrouted_factors()
         groups: dict[torch.Size, list[torch.Tensor]] = defaultdict(list)
         for factor in self._parameters:
             if factor in observable:
