@@ -34,6 +34,7 @@ def run(plan, tmp_path):
         ("exchange.selection.density=0.1", 0, "adamw"),
         ("exchange.codec=int8", 0, "adamw"),
         ("learner.schedule=constant", 0, "adamw"),
+        ("learner.beta2=0.99", 0, "adamw"),
         ("agents=12", 0, "adamw"),
         ("learner.prompts=2", 2, "adamw"),
         ("learner.kl=0.1", 2, "adamw"),

@@ -58,7 +58,7 @@ def choose_optimizer(facts: Facts, draft: Draft) -> Iterator[Choice]:
         if whitened.departs("exchange.selection"):
             choices = select_parts("text", "whitened")
     elif not _suits_whitening(facts, draft) or whitened.departs(
-        "learner.optimizer", "exchange.selection", "exchange.rule", "exchange.codec"
+        "learner.optimizer", "learner.beta2", "exchange.selection", "exchange.rule", "exchange.codec"
     ):
         return
     yield from choices

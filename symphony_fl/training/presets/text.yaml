@@ -28,7 +28,7 @@ whitened:
   values:
     learner.optimizer: whitened
     learner.beta1: 0.7
-  reason: Whitened steps learn more from each row, and lose less by averaging.
+  reason: Whitened steps learn more from each row.
 
 signs:
   when: Whitened steps, with gossip
