@@ -28,6 +28,7 @@ nav:
       - Self-play: self-play.md
       - Use a trained model: use.md
       - Models and exports: models.md
+      - Your own Flower app: flower-app.md
       - Use in your Flower app: flower.md
       - Flower apps without a server: peers.md
       - Run on devices: devices.md

@@ -137,7 +137,7 @@ def _answer_here(kind: str, content: RecordDict, context: Context) -> RecordDict
         node = context.node_config.get("home") or closed_folder(symphony_folder()) / "nodes" / str(agent_id)
         set_local_resources(Resources(at_once=1), private=True)
         return Service.on_supernode(agent_id, Path(str(node)).expanduser()).answer(kind, content)
-    folder = run_folder(str(context.run_config["run-dir"]), context.run_id)
+    folder = run_folder(str(context.run_config.get("run-dir", "")), context.run_id)
     set_local_resources(claim_resources(folder))
     return Service.in_process(agent_id, home_folder(folder, agent_id)).answer(kind, content)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from collections import Counter
 from collections.abc import Mapping
-from logging import WARNING
+from logging import INFO, WARNING
 from pathlib import Path
 from statistics import fmean
 from typing import Any
@@ -29,8 +29,8 @@ from symphony_fl.metrics.privacy import summarize_privacy
 from symphony_fl.metrics.regressions import describe_regressions
 from symphony_fl.metrics.validation import read_validation
 from symphony_fl.storage.completions import Completion, read_completions
-from symphony_fl.storage.folders import count_recorded_agents, home_folder, write_json
-from symphony_fl.storage.versions import add_version
+from symphony_fl.storage.folders import count_recorded_agents, home_folder, quote_path, write_json
+from symphony_fl.storage.versions import add_version, read_result
 from symphony_fl.tracking.datasets import hash_task
 from symphony_fl.tracking.tracker import Tracker
 
@@ -115,6 +115,18 @@ def publish(
         _publish_capabilities(recipe, folder, roster, history, tracker)
     _publish_adapters(recipe, folder, roster, history, tracker)
     tracker.finish("FINISHED" if status == "completed" else "FAILED")
+
+
+def log_summary(folder: Path) -> None:
+    """Log a finished run's summary, and the command that uses its adapters."""
+    from symphony_fl.reports.tables import summary_table  # loads Jinja
+
+    for line in summary_table(read_result(folder)).splitlines():
+        log(INFO, "%s", line)
+    if home_folder(folder, 0).is_dir():
+        log(INFO, "symphony: try the model with: symphony chat --run %s", quote_path(folder))
+    else:
+        log(INFO, "symphony: each node holds its adapter; try it there with: symphony chat --device DIR")
 
 
 def _group_by_model(recipe: Recipe, roster: Roster) -> dict[str, list[int]]:

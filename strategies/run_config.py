@@ -1,21 +1,24 @@
-"""Conversion of Flower's run config to a recipe that fits the federation. An empty value means unset."""
+"""Conversion of Flower's run config to a recipe for the federation. An absent key or an empty value means unset."""
 
 from __future__ import annotations
 
 import shlex
 from collections.abc import Mapping
 from functools import partial
-from logging import INFO
+from logging import INFO, WARNING
 from pathlib import Path
+from typing import Any
 
 from flwr.common import log
 from flwr.serverapp import Grid
 
+from clients.protocol.flower_config import describe_unknown_keys, split_values
 from strategies.node_count import count_deployed_nodes, count_simulated_nodes
 from symphony_fl.build.checks import check_recipe, run_preflight
 from symphony_fl.config.options import Recipe
-from symphony_fl.config.paths import resolve_data_path
+from symphony_fl.config.paths import resolve_data_path, resolve_reward_path, resolve_tools_path
 from symphony_fl.config.recipe import RecipeError, load_recipe, recipe_names
+from symphony_fl.config.tracking import MAX_CHECKPOINTS
 from symphony_fl.environment import hide_password
 from symphony_fl.launch.feasible import check_needs_no_devices
 
@@ -27,6 +30,17 @@ RECIPE_OPTIONS = {
     "density": "exchange.selection.density",
     "learning-rate": "learner.learning_rate",
     "seed": "seed",
+    "save-every-round": "tasks.evaluate_every",
+}
+_TEXT_KEYS = ("test", "prompt", "answer", "template", "metric", "env")
+_PLAN_KEYS = ("data", "partition", "reward", "tools", *_TEXT_KEYS)
+KEYS = ("recipe", "overrides", "run-dir", "progress-events", *RECIPE_OPTIONS, *_PLAN_KEYS)
+_PATH_RESOLVERS = {
+    "data": resolve_data_path,
+    "test": resolve_data_path,
+    "reward": resolve_reward_path,
+    "env": resolve_reward_path,
+    "tools": resolve_tools_path,
 }
 _report = partial(log, INFO, "symphony: %s")
 
@@ -42,13 +56,18 @@ def resolve_recipe(config: Mapping[str, object], grid: Grid, *, on_devices: bool
     RecipeError
         A setting is invalid, or the simulation has too few SuperNodes.
     """
-    name = str(config["recipe"]) or "default"
-    data = str(config.get("data", ""))
+    for warning in describe_unknown_keys(config, KEYS):
+        log(WARNING, "symphony: warning: run config: %s", warning)
+    name = str(config.get("recipe", "")) or "default"
+    inputs = {key: str(config[key]) for key in _PLAN_KEYS if config.get(key, "") != ""}
     overrides = _collect_overrides(config)
-    if data:
-        _check_data_settings(data, name, overrides)
+    if inputs:
+        _check_inputs(inputs, name, overrides)
+    files = split_values(inputs.get("data", ""))
+    if len(files) > 1 and _find_override(overrides, "agents") is None:
+        overrides.append(f"agents={len(files)}")
     # With `data`, only the size of the network is known before the model is loaded.
-    sizing = [item for item in overrides if not data or item.startswith(("agents", "limits.", "strategy"))]
+    sizing = [item for item in overrides if not inputs or item.startswith(("agents", "limits.", "strategy"))]
     draft = load_recipe(name, sizing)
     if not on_devices:
         check_needs_no_devices(draft)
@@ -63,8 +82,8 @@ def resolve_recipe(config: Mapping[str, object], grid: Grid, *, on_devices: bool
             )
     if agents < draft.agents:
         _report(f"running {agents} agent(s) instead of {draft.agents}, to fit the number of SuperNodes")
-    if data:
-        return _plan_from_data(data, agents, overrides, on_devices)
+    if inputs:
+        return _plan_from_data(inputs, agents, overrides, on_devices)
     if agents == draft.agents:
         return check_recipe(draft, local=not on_devices)
     try:
@@ -81,7 +100,7 @@ def _collect_overrides(config: Mapping[str, object]) -> list[str]:
     Raises RecipeError for bad quoting, or an option that is set both ways.
     """
     try:
-        overrides = shlex.split(str(config["overrides"]))
+        overrides = shlex.split(str(config.get("overrides", "")))
     except ValueError as error:
         raise RecipeError(f"overrides = {config['overrides']!r}: {error}") from None
     for key, option in RECIPE_OPTIONS.items():
@@ -90,6 +109,8 @@ def _collect_overrides(config: Mapping[str, object]) -> list[str]:
         if _find_override(overrides, option) is not None:
             raise RecipeError(f"{key} = {value!r}: overrides also sets {option}; remove one of the two")
         overrides.append(f"{option}={value}")
+    if config.get("save-every-round"):
+        overrides.insert(0, f"tracking.checkpoints={MAX_CHECKPOINTS}")
     return overrides
 
 
@@ -119,19 +140,26 @@ def _suggest_nodes(recipe: Recipe) -> str:
     return f"pass --federation-config num-supernodes={-(-recipe.places // recipe.agents_per_node)}"
 
 
-def _check_data_settings(data: str, name: str, overrides: list[str]) -> None:
-    """Raise RecipeError if `data` comes with another recipe or without a model, or is a relative file path."""
+def _check_inputs(inputs: Mapping[str, str], name: str, overrides: list[str]) -> None:
+    """Raise RecipeError if a plan's inputs come with another recipe, lack data or a model, or have a relative path."""
+    if not inputs.keys() & {"data", "env"}:
+        raise RecipeError(f"{min(inputs)}: also set data, or an env that generates tasks")
+    data = inputs.get("data", "")
     if name != "default":
         raise RecipeError(f"data: cannot be combined with recipe = {name!r}; set tasks.rows in the recipe")
     if not _find_override(overrides, "model.name"):
         raise RecipeError('data: also set model to a pretrained model, such as model="smollm2"')
     if hide_password(data) != data:
         raise RecipeError("data: Flower stores its run config, so remove the password and set PGPASSWORD")
-    if not Path(data).is_absolute() and resolve_data_path(data, Path.cwd()) != data:
-        raise RecipeError(f"data = {data!r}: must be an absolute path; Flower runs the app in another folder")
+    for key, resolve in _PATH_RESOLVERS.items():
+        for entry in split_values(inputs.get(key, "")):
+            if not Path(entry).is_absolute() and resolve(entry, Path.cwd()) != entry:
+                raise RecipeError(
+                    f"{key} = {entry!r}: must be an absolute path; Flower runs the app in another folder"
+                )
 
 
-def _plan_from_data(data: str, agents: int, overrides: list[str], on_devices: bool) -> Recipe:
+def _plan_from_data(inputs: Mapping[str, str], agents: int, overrides: list[str], on_devices: bool) -> Recipe:
     """Infer a recipe from a data set as `symphony train` does, and run its preflight checks.
 
     With `on_devices`, the run is a deployment, so preflight does not check the rows and memory on this machine.
@@ -139,7 +167,11 @@ def _plan_from_data(data: str, agents: int, overrides: list[str], on_devices: bo
     from symphony_fl.training.plan import TrainRequest, plan_training
 
     model = _find_override(overrides, "model.name") or ""
-    request = TrainRequest([data], model, agents, overrides=overrides, on_devices=on_devices)
+    rows: dict[str, Any] = {key: inputs[key] for key in _TEXT_KEYS if key in inputs}
+    rows["rewards"] = split_values(inputs.get("reward", ""))
+    rows["tools"] = split_values(inputs.get("tools", ""))
+    data = split_values(inputs.get("data", ""))
+    request = TrainRequest(data, model, agents, inputs.get("partition"), rows, overrides, on_devices)
     recipe = plan_training(request, _report)
     run_preflight(recipe, _report, local=not on_devices, resuming=False)
     return recipe

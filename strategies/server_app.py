@@ -24,10 +24,10 @@ from strategies.common_start import agree_on_start
 from strategies.early_stopping import EarlyStopping, RunStopped, describe_divergence_fix
 from strategies.grids.multiplex import MultiplexGrid
 from strategies.grids.per_message import PerMessageGrid
-from strategies.grids.progress import ProgressGrid
+from strategies.grids.progress import ProgressGrid, hide_steps
 from strategies.grids.retry import RetryGrid
 from strategies.recorder import Recorder
-from strategies.results import publish
+from strategies.results import log_summary, publish
 from strategies.roster import Roster
 from strategies.run_config import resolve_recipe
 from symphony_fl.build.asynchrony import last_round
@@ -85,9 +85,12 @@ def main(grid: Grid, context: Context) -> None:
     """Run a recipe; the entry point of `flwr run`."""
     keep_private()
     config = context.run_config
+    has_launcher = config.get("progress-events", False)
+    if not has_launcher:
+        hide_steps()
     invoker = get_retry_invoker(grid)
     recipe = resolve_recipe(config, grid, on_devices=invoker is not None)
-    folder = run_folder(str(config["run-dir"]), context.run_id)
+    folder = run_folder(str(config.get("run-dir", "")), context.run_id)
     closed_run_folder(folder)
     die_with_launcher()
     run = Run(adopt_stored_recipe(recipe, folder), read_run_name(folder), folder)
@@ -99,6 +102,8 @@ def main(grid: Grid, context: Context) -> None:
                 run_rounds(RetryGrid(watched, most=recipe.limits.round_timeout), run)
         else:
             run_rounds(one_node_each(grid, recipe), run)
+    if not has_launcher:
+        log_summary(folder)
 
 
 def one_node_each(grid: Grid, recipe: Recipe) -> Grid:

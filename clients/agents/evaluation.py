@@ -6,6 +6,7 @@ With validation rows, the best adapter so far is evaluated and exported, so the 
 
 from __future__ import annotations
 
+import shutil
 import time
 from collections import Counter, defaultdict
 from collections.abc import Sequence
@@ -43,6 +44,8 @@ def evaluation(
     training, `loss/held_out` is the cross-entropy per token of the rows' answers.
     """
     metrics = validate_adapter(policy, recipe, round, folder)
+    if round and recipe.tracking.checkpoints:
+        _save_checkpoint(policy, folder / "checkpoints", round, recipe.tracking.checkpoints)
     # A peer holds the last adapter, whichever is exported.
     audit = audit_adapter(policy, recipe) if round and not number and recipe.privacy.canaries else {}
     if metrics and (best := read_best_adapter(folder)) is not None:
@@ -70,6 +73,14 @@ def evaluation(
             metrics |= evaluate_earlier_task(policy, recipe, round, shared)
     _export_adapter(policy, folder / "adapter")
     return metrics, solved
+
+
+def _save_checkpoint(policy: Policy, folder: Path, round: int, count: int) -> None:
+    """Export the policy's adapter as that of `round`, and delete all but the latest `count`."""
+    folder.mkdir(exist_ok=True)
+    _export_adapter(policy, folder / f"round-{round:06d}")
+    for earlier in sorted(folder.glob("round-" + "[0-9]" * 6))[:-count]:
+        shutil.rmtree(earlier)
 
 
 def _export_adapter(policy: Policy, folder: Path) -> None:

@@ -6,4 +6,5 @@ greeting.py     validation of the server's handshake
 addressing.py   envelope labels: sender, recipient, round
 multiplex.py    batches of messages for many agents behind one node
 report.py       an agent's report; error_replies.py: its error replies
+flower_config.py lists and unknown keys in Flower's configs
 """

@@ -8,7 +8,7 @@ those, only whole rounds are reported (`recorder.py`).
 from __future__ import annotations
 
 from collections.abc import Iterable
-from logging import INFO
+from logging import INFO, getLogger
 
 from flwr.app import Message
 from flwr.common import log
@@ -17,12 +17,17 @@ from flwr.serverapp import Grid
 from clients.protocol.messages import CONFIG, ROUND
 from strategies.grids.wrapper import GridWrapper
 from symphony_fl.launch.progress import ROUND as KINDS
-from symphony_fl.launch.progress import Step
+from symphony_fl.launch.progress import STEP, Step
 
 
 def tell(step: Step) -> None:
     """Log a progress event, which the process that launched the run parses (`symphony_fl/launch/progress.py`)."""
     log(INFO, "%s", step.line())
+
+
+def hide_steps() -> None:
+    """Leave the progress events out of this process's log, where no launcher reads them."""
+    getLogger("flwr").addFilter(lambda record: not record.getMessage().startswith(STEP))
 
 
 class ProgressGrid(GridWrapper):

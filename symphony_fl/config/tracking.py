@@ -5,6 +5,8 @@ from __future__ import annotations
 from symphony_fl.config.option import Options, option
 from symphony_fl.storage.folders import EXPERIMENT as EXPERIMENT
 
+MAX_CHECKPOINTS = 100  # bounds the disk space that a run takes on a device
+
 
 class TrackingOptions(Options):
     """Experiment tracking."""
@@ -21,6 +23,9 @@ class TrackingOptions(Options):
         "completions of tasks.rows that each agent stores per evaluation; a simulation also prints and tracks them",
         low=0,
         high=1000,
+    )
+    checkpoints: int = option(
+        0, "latest evaluated rounds whose adapters each agent keeps", low=0, high=MAX_CHECKPOINTS
     )
     trace: bool = option(
         False, "store the updates of evaluated rounds on each agent and report their smoothness"

@@ -107,7 +107,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
     SelfPlayOptions: {"bootstrap_round": 0},
     CellsOptions: {"agreement": 0.5},
     LimitOptions: {"threads": 0, "memory": "auto", "minutes": 0.0, "divergence": "continue"},
-    TrackingOptions: {"completions": 0},
+    TrackingOptions: {"completions": 0, "checkpoints": 0},
     TaskOptions: {
         "tests": [],
         "validation": 0,

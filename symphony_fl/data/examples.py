@@ -24,6 +24,7 @@ from symphony_fl.data.notes import (
     describe_spellings,
     describe_unused,
     find_deciding_columns,
+    find_revealing_columns,
 )
 from symphony_fl.data.row_reader import WHOLE_ROW, RowReader
 from symphony_fl.data.tables import PROGRESS_ROWS, Progress, Table, read_table
@@ -171,10 +172,23 @@ class Examples(Sequence[Example]):
             lines.append(f"Every reply is an example, including {earlier:,} before the end of a conversation")
         deciding = find_deciding_columns(self._table, self.unused_columns, self._conflicts)
         is_plain = self.columns.layout is None
+        revealing = self._find_revealing_columns()
         lines += describe_unused(
-            self.unused_columns, deciding, is_plain=is_plain, is_chat=self.conversational
+            self.unused_columns, deciding, is_plain=is_plain, is_chat=self.conversational, revealing=revealing
         )
+        for name in self.columns.list_used()["prompt"]:
+            if name in revealing:
+                lines.append(
+                    f"warning: the column {name!r} ends with the answer, so the model would learn to copy it; "
+                    "remove it from the prompt"
+                )
         return [printable(line) for line in lines]
+
+    def _find_revealing_columns(self) -> list[str]:
+        """Return the columns that end with the answer, judging by evenly spaced rows."""
+        indices = range(0, len(self), max(1, len(self) // _SAMPLE))
+        rows = [(self.get_row(index), "".join(self._read_answers(index)[:1])) for index in indices]
+        return find_revealing_columns(self.column_names, rows)
 
     def drop_duplicates(self, keys: Sequence[str] | None = None) -> None:
         """Remove all but the first example with each prompt or key, in place, and record the others in `skipped`."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from typing import Any
 
 from symphony_fl.data.labels import fold_label
 from symphony_fl.data.layouts import CHOICE_NAMES, FLAG_NAMES, HISTORY_NAMES, SYSTEM_NAMES, TOOL_NAMES
@@ -18,6 +19,8 @@ _INPUT_NAME = re.compile(
     r"(?:.*_)?(?:context|passage|paragraph|document|article|evidence|table|schema|input|instruction|question"
     r"|premise|hypothesis|sentence|text|option|choice)s?_?[a-j\d]?"
 )
+_REVEALED = 0.9  # share of the rows
+_END_MARKERS = re.compile(r"<[/|\w]{1,30}>$")
 _MEDIA_NAME = re.compile(r"(?:image|audio|video)s?")
 
 
@@ -69,15 +72,38 @@ def find_deciding_columns(
     ]
 
 
+def find_revealing_columns(names: Sequence[str], rows: Sequence[tuple[dict[str, Any], str]]) -> list[str]:
+    """Return the columns that end with the answer in nearly all pairs of a row and its answer, as a rendered dialogue.
+
+    A passage also contains its answer, but seldom at its end.
+    """
+    answered = [(row, answer.strip()) for row, answer in rows if answer.strip()]
+    revealing = []
+    for name in names:
+        texts = [_END_MARKERS.sub("", str(row.get(name)).rstrip()).rstrip() for row, _ in answered]
+        count = sum(text.endswith(answer) for text, (_, answer) in zip(texts, answered, strict=True))
+        if count >= max(_LISTED, _REVEALED * len(answered)):
+            revealing.append(name)
+    return revealing
+
+
 def describe_unused(
-    names: Sequence[str], deciding: Sequence[str], *, is_plain: bool, is_chat: bool
+    names: Sequence[str],
+    deciding: Sequence[str],
+    *,
+    is_plain: bool,
+    is_chat: bool,
+    revealing: Sequence[str] = (),
 ) -> list[str]:
     """Return report lines that list the unused columns, with a warning for each that probably changes the task.
 
     `deciding` comes from `find_deciding_columns`. `is_plain`: layout detection is off; `is_chat`: prompts are messages.
+    The `revealing` columns hold the answers, so they get no advice.
     """
     lines = [f"Columns not in the prompt or answer: {list_names(names)}"] if names else []
     for name in names:
+        if name in revealing:
+            continue
         key = normalize_name(name)
         include = "write it into the messages" if is_chat else f"add {{{name}}} to `template`"
         if is_plain and key in _LAYOUT_NAMES:

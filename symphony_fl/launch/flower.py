@@ -219,7 +219,12 @@ def _start(link: SuperLink, recipe_file: Path, app: Path) -> int:
 
 def _build_run_config(recipe_file: Path) -> list[str]:
     """Return the options that give the ServerApp the recipe and the run directory that contains it."""
-    run_config = {"recipe": str(recipe_file), "overrides": "", "run-dir": str(recipe_file.parent)}
+    run_config = {
+        "recipe": str(recipe_file),
+        "overrides": "",
+        "run-dir": str(recipe_file.parent),
+        "progress-events": True,
+    }
     # TOML's basic strings are JSON's.
     return ["--run-config", " ".join(f"{key}={json.dumps(value)}" for key, value in run_config.items())]
 

@@ -177,7 +177,7 @@ def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
     has_idle_test = request.rows.get("test") and not asks_for_privacy(request.overrides)
     if request.on_devices and (several or request.partition or has_idle_test):
         raise LocalRecipeError(
-            "--network takes one sample file, and no --partition or --test: devices name their own"
+            "a run on devices takes one sample file, and no --partition or --test: devices name their own"
         )
     for key in ("unlabelled", "questions", "writer") if request.on_devices else ():
         if request.rows.get(key) and (key, request.rows[key]) != ("writer", "self"):

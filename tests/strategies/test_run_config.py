@@ -13,7 +13,7 @@ from loopback import Loopback
 from clients.client_app import app
 from strategies import node_count
 from strategies.roster import RosterError
-from strategies.run_config import resolve_recipe
+from strategies.run_config import KEYS, resolve_recipe
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, load_recipe
 
@@ -42,6 +42,10 @@ def resolve(arguments: str = "", nodes: int = 2, node_config: dict | None = None
 @pytest.mark.parametrize(("nodes", "agents"), [(2, 2), (4, 4), (6, 4)])
 def test_the_default_recipe_fits_the_simulation(nodes: int, agents: int) -> None:
     assert resolve(nodes=nodes) == load_recipe("default", [f"agents={agents}"])
+
+
+def test_the_bundled_app_declares_every_key() -> None:
+    assert set(APP["config"]) == set(KEYS)
 
 
 def test_keys_set_recipe_options() -> None:
@@ -75,6 +79,8 @@ def test_a_stored_recipe_never_changes(tmp_path: Path) -> None:
         ('recipe="fedavg" density=0.1', "has no option 'density'"),
         ('data="/rows.csv"', "also set model"),
         ('data="rows.csv" model="smollm2"', "absolute path"),
+        ('data="/rows.csv" model="smollm2" tools="/a.py,b.py"', "tools = 'b.py': must be an absolute path"),
+        ('reward="/rewards.py:score"', "reward: also set data"),
         ('data="/rows.csv" recipe="smoke"', "cannot be combined"),
     ],
 )
