@@ -130,13 +130,13 @@ def _answer_here(kind: str, content: RecordDict, context: Context) -> RecordDict
     Service = _import_service()
     from symphony_fl.build.placement import claim_resources
     from symphony_fl.build.resources import set_local_resources
-    from symphony_fl.config.resources import Resources
 
     agent_id = _read_node_integer(context, "partition-id")
     if on_device(context):  # never `run-dir`: the author of a run must not choose a folder on this device
+        from clients.service.stock_node import answer_on_node
+
         node = context.node_config.get("home") or closed_folder(symphony_folder()) / "nodes" / str(agent_id)
-        set_local_resources(Resources(at_once=1), private=True)
-        return Service.on_supernode(agent_id, Path(str(node)).expanduser()).answer(kind, content)
+        return answer_on_node(agent_id, Path(str(node)).expanduser(), context.node_config, kind, content)
     folder = run_folder(str(context.run_config.get("run-dir", "")), context.run_id)
     set_local_resources(claim_resources(folder))
     return Service.in_process(agent_id, home_folder(folder, agent_id)).answer(kind, content)

@@ -33,7 +33,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from logging import ERROR, INFO, WARNING
 from pathlib import Path
@@ -48,13 +48,10 @@ from clients.protocol.content import from_bytes, to_bytes
 from clients.protocol.messages import CONFIG
 from clients.service import scheduler
 from clients.service.invited import found_run
+from clients.service.owner_settings import apply_settings
 from clients.transport.request_service import RequestServiceError
 from symphony_fl import __version__
-from symphony_fl.build.local_data import set_bindings
-from symphony_fl.build.resources import set_local_resources
 from symphony_fl.config.allowed import Allowed
-from symphony_fl.config.resources import read_resources
-from symphony_fl.edge.bindings import read_bindings
 from symphony_fl.edge.frames import ERROR as REFUSED
 from symphony_fl.edge.frames import (
     HEALTH,
@@ -69,8 +66,6 @@ from symphony_fl.edge.frames import (
 from symphony_fl.edge.membership import FOUND, REVOKE
 from symphony_fl.edge.society import EVENT, USER_WORDS, answer_user
 from symphony_fl.errors import new_reference, printable, told
-from symphony_fl.learning.model.checkpoint_options import add_cached_commits
-from symphony_fl.learning.privacy.budget import read_budget
 from symphony_fl.mesh.endpoint import Endpoint, open_device_endpoint
 from symphony_fl.refusals import Refusal
 from symphony_fl.storage.folders import locked
@@ -347,11 +342,7 @@ def main() -> None:
     signal.signal(signal.SIGTERM, _stop)
     options.device.mkdir(parents=True, exist_ok=True, mode=0o700)
     endpoint = partial(open_device_endpoint, options.device, bind=options.direct, announce=options.announce)
-    bindings = read_bindings(options.device)
-    set_bindings(bindings)
-    set_local_resources(replace(read_resources(options.device), at_once=1), private=True)
-    unit = read_budget(options.device).required_unit
-    allowed = Allowed(add_cached_commits(options.model), frozenset(options.source), bindings, unit)
+    allowed = apply_settings(options.device, options.model, options.source)
     AgentProcess(options.device.resolve(), options.number, endpoint, allowed).serve()
 
 

@@ -142,9 +142,9 @@ class Service:
         return cls(number, lambda run: Home(home), lasting=False, allowed=allowed)
 
     @classmethod
-    def on_supernode(cls, number: int, node: Path) -> Service:
+    def on_supernode(cls, number: int, node: Path, allowed: Allowed | None = None) -> Service:
         """Create the service for one message to a stock SuperNode, which stores its key and runs in `node`."""
-        return cls(number, partial(locate_node_home, node), lasting=False, allowed=Allowed())
+        return cls(number, partial(locate_node_home, node), lasting=False, allowed=allowed or Allowed())
 
     def answer(self, kind: str, content: RecordDict) -> RecordDict:
         """Handle a message of the given kind and return the reply.

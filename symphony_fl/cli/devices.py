@@ -219,6 +219,21 @@ def up(
             help="Tell the founder your number of rows, which then sets your work and weight.",
         ),
     ] = False,
+    prompt: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="[NAME=]COLUMN",
+            help="Your input column, if the task names another. Repeat for each field.",
+        ),
+    ] = None,
+    answer: Annotated[
+        list[str] | None,
+        typer.Option(metavar="[NAME=]COLUMN", help="Your answer column, if the task names another."),
+    ] = None,
+    label: Annotated[
+        list[str] | None,
+        typer.Option(metavar="YOURS=THEIRS", help="Read a label of your data as another. Repeatable."),
+    ] = None,
 ) -> int:
     """Join a run of `train --peers`, or connect this device to a network until stopped."""
     from symphony_fl.config.allowed import REAL_CELLS
@@ -235,7 +250,8 @@ def up(
     except ValueError as error:
         raise typer.BadParameter(str(error), param_hint="--memory-limit") from None
     inputs = [
-        values or [] for values in (data, test, reward, unlabelled, questions, writer, env, tools, public)
+        values or []
+        for values in (data, test, reward, unlabelled, questions, writer, env, tools, public, prompt, answer)
     ]
     is_peer = join and (
         yes or join.strip().startswith(PEERS_PREFIX) or any(map(lacks_name, data or public or env or ()))
@@ -246,7 +262,7 @@ def up(
         )
     if yes and not join:
         raise typer.BadParameter("needs --join", param_hint="--yes")
-    bindings = Bindings() if is_peer else parse_bindings(*inputs)
+    bindings = Bindings() if is_peer else parse_bindings(*inputs, labels=label or ())
     sources = list(source or ())
     if real_cells:
         sources.append(REAL_CELLS)
@@ -272,11 +288,8 @@ def up(
             peer = Device(
                 folder, 0, "", None, False, *options, cpu_share, self_play, None, epsilon, privacy_unit
             )
-            return follow_run(
-                join_run(
-                    join, peer, needs, partial(parse_skill_bindings, inputs), yes=yes, share_count=share_count
-                )
-            )
+            bind = partial(parse_skill_bindings, inputs, labels=label or ())
+            return follow_run(join_run(join, peer, needs, bind, yes=yes, share_count=share_count))
         number, superlink, root, register = _accept_invitation(folder, join)
     if not (superlink or join or no_server) or number is None:
         raise typer.BadParameter(

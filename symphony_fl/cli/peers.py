@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 import shutil
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -23,6 +23,7 @@ from symphony_fl.config.bindings import Bindings
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, load_recipe, recipe_from_json
 from symphony_fl.config.rows import MAX_LABELS
+from symphony_fl.data.labels import find_respellings
 from symphony_fl.data.names import list_names
 from symphony_fl.data.tables import DataError
 from symphony_fl.edge.device import (
@@ -37,7 +38,7 @@ from symphony_fl.edge.device import (
 from symphony_fl.edge.frames import FrameError, check_place
 from symphony_fl.edge.invitations import PEERS_PREFIX, split_invitation
 from symphony_fl.edge.lobby import MAX_LABEL_LENGTH, Lobby, await_start, borrow_endpoint, can_share_label
-from symphony_fl.edge.member import RunMember, read_member, run_member
+from symphony_fl.edge.member import RunMember, list_unfinished, read_member, run_member
 from symphony_fl.edge.stop_order import OPERATOR_KEY
 from symphony_fl.environment import require_extra
 from symphony_fl.identity.did_key import generate_private_key
@@ -48,18 +49,28 @@ from symphony_fl.learning.privacy.budget import charge_plan, read_budget
 from symphony_fl.mesh.invitations import Manifest
 from symphony_fl.mesh.joining import InvitationRejectedError, Joiner
 from symphony_fl.reports.tables import summary_table
-from symphony_fl.storage.folders import MEMBER, closed_run_folder, safe_name, symphony_folder
+from symphony_fl.storage.folders import MEMBER, closed_run_folder, quote_path, safe_name, symphony_folder
 from symphony_fl.storage.private import EdgeError, private_file, private_folder
 from symphony_fl.training import shared_task
 from symphony_fl.training.length import count_draws
-from symphony_fl.training.plan import TrainRequest
+from symphony_fl.training.plan import TrainRequest, check_new_folder
 
 _say = partial(print, flush=True)
 
 
-def found_run(request: TrainRequest, device: Device, folder: Path | None, *, dry_run: bool) -> Path | None:
-    """Plan a task, print its invitations, wait for the members, and return the new run directory; None if `dry_run`."""
+def found_run(
+    request: TrainRequest, device: Device, folder: Path | None, *, dry_run: bool, share_count: bool = False
+) -> Path | None:
+    """Plan a task, print its invitations, wait for the members, and return the new run directory; None if `dry_run`.
+
+    The same request returns its unfinished run instead. `share_count` allows weights that follow the founder's rows.
+    """
     device = _prepare_device(device, Needs())
+    digest = request.digest
+    if not dry_run and (unfinished := _reopen_unfinished(digest, device, folder)):
+        return unfinished
+    if folder is not None:
+        check_new_folder(folder)
     recipe, bindings = shared_task.plan_shared_task(request, _say)
     folder = folder or new_run_folder(recipe)
     _check_name(folder.name)
@@ -90,19 +101,55 @@ def found_run(request: TrainRequest, device: Device, folder: Path | None, *, dry
         _say(f"\nwaiting for them on UDP {', '.join(endpoint.addresses())}; Ctrl-C cancels the invitations")
         labels = lobby.wait()
         if lobby.rows and (own := shared_task.count_own_rows(shared_task.bind_recipe(recipe, bindings))):
-            sizes = tuple(lobby.rows.get(member, own) for member in range(recipe.agents))
+            sizes = _agree_on_sizes(lobby.rows, own, recipe.agents, share_count=share_count)
             request = replace(request, member_rows=sizes)
         if labels != rows.labels or request.member_rows:
             request = shared_task.reuse_counts(request, recipe)
             recipe, _ = shared_task.plan_shared_task(request, lambda line: None, labels)
         if labels != rows.labels:
             _say(f"agreed labels: {shared_task.describe_task(recipe)['labels']}")
+            for label, other in find_respellings(recipe.tasks.rows[0].labels).items():
+                _say(
+                    f"warning: {other!r} and {label!r} are separate classes; `up --label` merges them in a new run"
+                )
         if request.member_rows:
             _say(f"agreed weights: {describe_weights(recipe) or 'equal'}; {recipe.rounds} rounds")
     private_file(closed_run_folder(folder) / OPERATOR_KEY, key)
-    member = RunMember(folder.name, shared_task.reset_tracking(recipe).to_json(), device, Needs())
+    member = RunMember(
+        folder.name, shared_task.reset_tracking(recipe).to_json(), device, Needs(), request=digest
+    )
     member.save(folder, shared_task.bind_recipe(recipe, bindings))
     return folder
+
+
+def _reopen_unfinished(digest: str, device: Device, wanted: Path | None) -> Path | None:
+    """Return the founder's unfinished run with these arguments, or else report its latest other one."""
+    runs = list_unfinished(device.folder)
+    for folder, member in runs.items():
+        if member.request == digest and wanted in (None, folder):
+            _say(f"resuming the unfinished run {folder}; to start a new one instead, name a new --run-dir")
+            reached = replace(member.device, direct=device.direct, announce=device.announce)
+            replace(member, device=reached).save(folder, load_recipe(str(folder / RECIPE)))
+            return folder
+    if runs:
+        latest = quote_path(next(iter(runs)))
+        _say(
+            f"note: starting a new run; to continue your unfinished one, press Ctrl-C and run: symphony resume {latest}"
+        )
+    return None
+
+
+def _agree_on_sizes(
+    claimed: Mapping[int, int], own: int, members: int, *, share_count: bool
+) -> tuple[int, ...]:
+    """Return the rows to plan for each member. They depend on the founder's `own` number only with its consent."""
+    _say(
+        "Members have shared their numbers of rows. From weights that follow the rows, they can work out yours."
+    )
+    if share_count or (sys.stdin.isatty() and typer.confirm("Use such weights?")):
+        return tuple(claimed.get(member, own) for member in range(members))
+    _say("note: your number stays private, so the weights are equal; `train --share-count` agrees in advance")
+    return (max(claimed.values()),) * members
 
 
 def join_run(
@@ -133,7 +180,9 @@ def join_run(
             local = load_recipe(str(folder / RECIPE))
             stored = member.device
             if (bind(local.tasks.rows[0].name), device.folder) != (stored.bindings, stored.folder):
-                raise EdgeError(f"this run began with other files or another --device; see {folder / MEMBER}")
+                raise EdgeError(
+                    f"this run began with other files, columns, labels or --device; see {folder / MEMBER}"
+                )
             device = replace(device, bindings=stored.bindings, models=stored.models)
             replace(member, device=device, needs=needs).save(folder, local)
             return folder
@@ -153,7 +202,13 @@ def join_run(
             with suppress(DataError):  # the check of the data explains it
                 _note_unused_rows(local, device.number, has_started=bool(manifest.keys))
         _confirm("Download this model if needed, and train it on your data?", yes=yes)
-        labels = _agree_on_labels(local, has_started=bool(manifest.keys), yes=yes)
+        try:
+            labels = _agree_on_labels(local, has_started=bool(manifest.keys), yes=yes)
+        except (DataError, RecipeError) as error:
+            if "no column" not in str(error):
+                raise
+            fix = "the file needs the columns of the task above, or name yours with --prompt and --answer"
+            raise EdgeError(f"{error}; {fix}") from None
         if share_count:
             _share_count(joiner, local)
         download_models(draft, _say)
@@ -281,7 +336,8 @@ def _agree_on_labels(local: Recipe, *, has_started: bool, yes: bool) -> list[str
     rows = local.tasks.rows[0]
     if labels and has_started:
         raise EdgeError(
-            f"{rows.source}: the run has started without the labels {list_names(labels)}; remove their rows"
+            f"{rows.source}: the run has started without the labels {list_names(labels)}; remove their rows, "
+            "or add --label YOURS=THEIRS for each"
         )
     if (unfit := [label for label in labels if not can_share_label(label)]) or len(
         labels + rows.labels
@@ -295,6 +351,8 @@ def _agree_on_labels(local: Recipe, *, has_started: bool, yes: bool) -> list[str
         _say(
             f"Your data adds the labels {', '.join(map(repr, labels))}. To keep one private, remove its rows."
         )
+        for line in shared_task.describe_label_mismatch(local, labels):
+            _say(line)
         _confirm("Share these names with all members?", yes=yes)
     return labels
 

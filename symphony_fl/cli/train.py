@@ -169,6 +169,10 @@ def train(
     explain: Annotated[
         bool, typer.Option("--explain", help="Print the origin of each planned value, and its reason.")
     ] = False,
+    share_count: Annotated[
+        bool,
+        typer.Option("--share-count", help="With --peers, allow weights that reveal your number of rows."),
+    ] = False,
 ) -> int:
     """Train a model on your data with gossiping agents."""
     words = words or []
@@ -180,6 +184,8 @@ def train(
         )
     if not peers and (device or direct or announce):
         raise typer.BadParameter("--device, --direct and --announce need --peers")
+    if share_count and not peers:
+        raise typer.BadParameter("needs --peers", param_hint="--share-count")
     _check_place(network, in_process)
     from symphony_fl.build.preflight import preflight
     from symphony_fl.launch.flower import new_run_folder
@@ -189,7 +195,7 @@ def train(
     from symphony_fl.training.privacy import add_privacy_overrides
 
     folder = None if run_dir is None else Path(run_dir).expanduser().resolve()
-    if folder is not None:
+    if folder is not None and not peers:
         check_new_folder(folder)
     overrides = [word for word in words if re.match(r"[\w.]+=", word) and not os.path.exists(word)]
     data = [word for word in words if word not in overrides]
@@ -252,7 +258,7 @@ def train(
         founder = Device(
             Path(device or symphony_folder() / "device"), 0, "", None, False, direct=direct, announce=announce
         )
-        folder = found_run(request, founder, folder, dry_run=dry_run)
+        folder = found_run(request, founder, folder, dry_run=dry_run, share_count=share_count)
         return 0 if folder is None else follow_run(folder, json_file)
     recipe = plan_training(request, report)
     folder = folder or new_run_folder(recipe)

@@ -67,6 +67,7 @@ class RowsOptions(Options):
         "options and reasoning, every reply of a conversation, and spelling variants of `labels`",
     )
     labels: list[str] = option([], "all possible answers of a classification task")
+    label_map: list[str] = option([], "answers in the files that are read as other labels, as FROM=TO")
     levels: Literal["auto", "none"] = option(
         "auto",
         "groups of rows for the curriculum and the shared reward; auto: by `labels`, by kind of answer "
@@ -185,6 +186,11 @@ class RowsOptions(Options):
     def is_database(self) -> bool:
         """Whether the training data is a database."""
         return self.metric == "sql"
+
+    @property
+    def column_template(self) -> str:
+        """The template if its fields are columns; those of documents and databases are generated."""
+        return "" if self.documents or self.metric == "sql" else self.template
 
     @property
     def uses_real_cells(self) -> bool:

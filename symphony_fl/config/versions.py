@@ -159,6 +159,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "warm_start": 0,
         "warm_start_tools": "own",
         "public": False,
+        "label_map": [],
     },
 }
 

@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 from symphony_fl.data.columns import Columns, choose_columns, resolve_choices
 from symphony_fl.data.errors import DataError, RowError
 from symphony_fl.data.independent_rows import IndependentReaders, PublicForm
-from symphony_fl.data.labels import find_intended_label
+from symphony_fl.data.labels import LabelMap, find_intended_label
 from symphony_fl.data.names import find_column, list_nested_names
 from symphony_fl.data.notes import (
     describe_skipped,
@@ -228,6 +228,7 @@ def load_examples(
     every_reply: bool = True,
     multilabel: bool = False,
     labels: Sequence[str] = (),
+    label_map: Sequence[str] = (),
     check_answer: Callable[[str], str | None] | None = None,
     check_roles: RoleCheck | None = None,
     progress: Progress | None = None,
@@ -247,6 +248,7 @@ def load_examples(
     every_reply : with `use_layout`, make an example of every reply in a conversation
     multilabel : read a list of answers as labels that apply together, whatever the name of its column
     labels : with `use_layout`, the spellings that answers take; with `deduplicate`, rows with a typo are skipped
+    label_map : answers that are read as others, as FROM=TO
     check_answer : returns an answer's problem, or None; a row is skipped if none of its answers passes
     check_roles : the same for the roles of a conversation
     protected : read each row independently of the others, with these public facts
@@ -272,9 +274,12 @@ def load_examples(
         require_answer=require_answer,
         use_layout=use_layout,
     )
+    renaming = LabelMap(label_map)
 
     def build_reader(columns: Columns) -> RowReader:
-        return RowReader(columns, labels, multilabel=multilabel or columns.has_label_lists)
+        return RowReader(
+            columns, labels, multilabel=multilabel or columns.has_label_lists, label_map=renaming
+        )
 
     independent = None
     usual = None
@@ -340,6 +345,7 @@ def load_examples(
     if not usable:
         raise _no_rows(table, sorted(skipped))
 
+    notes += [f"warning: the label mapping {pair!r} matches no row" for pair in renaming.unused.values()]
     if compare_labels and len(first_rows) <= _LABELS:
         notes += describe_spellings(table, first_rows)
     hashes = np.frombuffer(digests, ">u8").astype(np.uint64)

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from symphony_fl.data.columns import Columns
 from symphony_fl.data.conversations import encode_conversation
 from symphony_fl.data.errors import RowError
-from symphony_fl.data.labels import fold_label, join_labels
+from symphony_fl.data.labels import LabelMap, fold_label, join_labels
 from symphony_fl.data.layouts import Row
 from symphony_fl.data.tool_calls import format_calls
 from symphony_fl.data.turns import add_reasoning, flatten_messages, list_replies, unpack_conversation
@@ -36,9 +36,18 @@ class RowReader:
     ----------
     labels : answers that differ from one of these only in spelling are replaced by it
     multilabel : a list of answers is one answer of several labels, instead of alternatives
+    label_map : renames answers, before their spelling is compared
     """
 
-    def __init__(self, columns: Columns, labels: Sequence[str] = (), *, multilabel: bool = False) -> None:
+    def __init__(
+        self,
+        columns: Columns,
+        labels: Sequence[str] = (),
+        *,
+        multilabel: bool = False,
+        label_map: LabelMap | None = None,
+    ) -> None:
+        self._label_map = label_map
         self.columns = columns
         self.multilabel = multilabel
         self._spellings = {fold_label(label): label for label in labels} | {label: label for label in labels}
@@ -99,11 +108,11 @@ class RowReader:
         if self.multilabel and isinstance(value, list) and not is_conversation(value):
             value = join_labels([label for item in value if (label := to_text(item).strip())])
         if layout is None:
-            return to_answers(value)
+            return self._rename(to_answers(value))
         if layout.tools:
             with suppress(RowError):  # not a call, but a reply in words
                 value = format_calls(value) or value
-        answers = to_answers(value)
+        answers = self._rename(to_answers(value))
         if layout.choices:
             answers = tuple(form for answer in answers for form in layout.choices.convert_answer(answer, row))
         if self._spellings:
@@ -111,6 +120,12 @@ class RowReader:
         if layout.reasoning and turn == WHOLE_ROW:
             answers = tuple(add_reasoning(answer, to_text(row.get(layout.reasoning))) for answer in answers)
         return answers
+
+    def _rename(self, answers: tuple[str, ...]) -> tuple[str, ...]:
+        if not self._label_map:
+            return answers
+        rename = self._label_map.rename_several if self.multilabel else self._label_map.rename
+        return tuple(map(rename, answers))
 
     def _respell(self, answer: str) -> str:
         """Return the configured label that differs from the answer only in spelling, or else the answer."""

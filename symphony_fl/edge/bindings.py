@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterator, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -26,6 +26,8 @@ from symphony_fl.storage.folders import is_json_file, read_file, write_atomicall
 from symphony_fl.storage.private import EdgeError
 
 BINDINGS_FILE = "bindings.json"
+BINDING_OPTIONS = tuple("data test reward unlabelled questions writer env tools public prompt answer".split())
+"""The options of `symphony up` that take `NAME=VALUE`, in the order of `parse_bindings`."""
 
 
 def parse_bindings(
@@ -38,10 +40,15 @@ def parse_bindings(
     env: Sequence[str] = (),
     tools: Sequence[str] = (),
     public: Sequence[str] = (),
+    prompt: Sequence[str] = (),
+    answer: Sequence[str] = (),
+    *,
+    labels: Sequence[str] = (),
 ) -> Bindings:
     """Parse the `NAME=VALUE` options of `symphony up` that give a skill local data, code or a writer model.
 
     Each argument holds the values of one option. Paths are resolved against the working directory.
+    `labels` are `FROM=TO` pairs for the only dataset.
 
     Raises
     ------
@@ -76,7 +83,28 @@ def parse_bindings(
     shared = _parse_paths("--public", public)
     if both := private.keys() & shared.keys():
         raise EdgeError(f"--public and --data both name the rows of {min(both)!r}; give one of them")
-    return Bindings(private | shared, _parse_paths("--test", test), functions, *files, writers, *code, shared)
+    bindings = Bindings(
+        private | shared, _parse_paths("--test", test), functions, *files, writers, *code, shared
+    )
+    return _add_names(bindings, prompt, answer, labels)
+
+
+def _add_names(
+    bindings: Bindings, prompt: Sequence[str], answer: Sequence[str], labels: Sequence[str]
+) -> Bindings:
+    """Return the bindings with the owner's names of columns and labels. Raises EdgeError."""
+    prompts: dict[str, list[str]] = {}
+    for name, column in _split_entries("--prompt", prompt, "COLUMN"):
+        prompts.setdefault(name, []).append(column)
+    answers = dict(_split_entries("--answer", answer, "COLUMN"))
+    if len(answers) < len(answer):
+        raise EdgeError("--answer: given twice for one name")
+    if unbound := (prompts.keys() | answers.keys()) - bindings.data.keys():
+        raise EdgeError(f"--prompt and --answer: need --data for {min(unbound)!r}")
+    if labels and len(bindings.data) != 1:
+        raise EdgeError("--label: needs exactly one --data, whose labels it maps")
+    label_map = {name: list(labels) for name in bindings.data if labels}
+    return replace(bindings, prompt=prompts, answer=answers, label_map=label_map)
 
 
 def lacks_name(entry: str) -> bool:
@@ -85,11 +113,14 @@ def lacks_name(entry: str) -> bool:
     return not (equals and name.isidentifier())
 
 
-def parse_skill_bindings(options: Sequence[Sequence[str]], skill: str) -> Bindings:
+def parse_skill_bindings(
+    options: Sequence[Sequence[str]], skill: str, labels: Sequence[str] = ()
+) -> Bindings:
     """Call `parse_bindings` with these arguments, in which a value without a name belongs to `skill`."""
     try:
         return parse_bindings(
-            *([f"{skill}={one}" if lacks_name(one) else one for one in values] for values in options)
+            *([f"{skill}={one}" if lacks_name(one) else one for one in values] for values in options),
+            labels=labels,
         )
     except EdgeError as error:
         raise EdgeError(str(error).replace(f" {skill}=", " ", 1)) from None

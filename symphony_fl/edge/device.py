@@ -29,7 +29,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from symphony_fl.config.bindings import Bindings
-from symphony_fl.config.resources import Resources, write_resources
+from symphony_fl.config.resources import Resources, read_resources, write_resources
 from symphony_fl.config.rows import is_model_writer
 from symphony_fl.edge.addresses import check_address
 from symphony_fl.edge.bindings import write_bindings
@@ -168,14 +168,9 @@ def up(
         control = update_control(folder, cpu_share=device.cpu_share, self_play=device.self_play)
         if control != Control():
             say(f"{control.describe()}; change this with: symphony control")
-        if spending := update_budget(replace(device, folder=folder)).describe():
+        if spending := store_settings(replace(device, folder=folder), needs).describe():
             say(f"privacy: {spending}")
-        write_bindings(folder, device.bindings)
-        write_resources(folder, resources := choose_resources(device, needs))
-        if models := [*device.models, *filter(is_model_writer, device.bindings.writer.values())]:
-            usable = probe_hardware().select(resources.devices[0] if resources.devices else "auto")
-            budget = device.memory_limit or max([read_free_memory(), *(one.free for one in usable)])
-            download_models(models, budget, say)
+        fetch_models(replace(device, folder=folder), say)
         for name, path in device.bindings.data.items():
             say(f"data for {name}: {path}; skipped rows and errors are reported in {logs / 'agent.log'}")
         supervisor = Supervisor(environment(folder, device.threads), APP_FOLDER, logs, say)
@@ -197,6 +192,23 @@ def up(
     if stopped_by:
         say("stopped")
     return stopped_by
+
+
+def store_settings(device: Device, needs: Needs) -> Budget:
+    """Save the owner's budget, files and resources for the agent, and return the budget. Raises EdgeError."""
+    budget = update_budget(device)
+    write_bindings(device.folder, device.bindings)
+    write_resources(device.folder, choose_resources(device, needs))
+    return budget
+
+
+def fetch_models(device: Device, say: Callable[[str], None]) -> None:
+    """Download the models that the owner allows. Raises EdgeError for one that cannot fit."""
+    if models := [*device.models, *filter(is_model_writer, device.bindings.writer.values())]:
+        devices = read_resources(device.folder).devices
+        usable = probe_hardware().select(devices[0] if devices else "auto")
+        budget = device.memory_limit or max([read_free_memory(), *(one.free for one in usable)])
+        download_models(models, budget, say)
 
 
 def lock_device(folder: Path) -> AbstractContextManager[None]:

@@ -10,6 +10,7 @@ import os
 import signal
 import subprocess
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -22,24 +23,37 @@ from symphony_fl.config.recipe import recipe_from_json
 from symphony_fl.edge.device import Device, Needs, environment, health, up
 from symphony_fl.edge.supervisor import stop
 from symphony_fl.environment import PYTHON
+from symphony_fl.launch.autonomous_state import STOP_FILE
 from symphony_fl.launch.flower import last_error
 from symphony_fl.launch.local_superlink import LaunchError
 from symphony_fl.launch.processes import bind_to_parent
-from symphony_fl.launch.run_directory import check_tracking, prepare_folder
+from symphony_fl.launch.run_directory import RESULT, check_tracking, prepare_folder
 from symphony_fl.launch.runtime import LOG
-from symphony_fl.storage.folders import MEMBER, FolderError, home_folder, made, quote_path, write_json
+from symphony_fl.storage.folders import (
+    MEMBER,
+    FolderError,
+    home_folder,
+    list_run_folders,
+    made,
+    quote_path,
+    write_json,
+)
 from symphony_fl.storage.versions import add_version, check_file_version, read_result
 
 
 @dataclass(frozen=True)
 class RunMember:
-    """A run's name and shared recipe as JSON, the device's settings, and its invitation unless it is the founder."""
+    """A run's name and shared recipe as JSON, the device's settings, and its invitation unless it is the founder.
+
+    `request` is the digest of the founder's arguments, by which its repeated command finds the run.
+    """
 
     name: str
     recipe: str
     device: Device
     needs: Needs
     invitation: str = ""
+    request: str = ""
 
     @property
     def home(self) -> Path:
@@ -65,6 +79,19 @@ def read_member(folder: Path) -> RunMember:
         return TypeAdapter(RunMember).validate_json((folder / MEMBER).read_bytes())
     except ValueError:
         raise FolderError(f"{folder / MEMBER}: is corrupt; restore it from a backup") from None
+
+
+def list_unfinished(device: Path) -> dict[Path, RunMember]:
+    """Return the runs that a device has founded, and neither finished nor stopped, the newest first."""
+    runs = {}
+    for folder in sorted(list_run_folders(MEMBER), key=lambda one: -(one / MEMBER).stat().st_mtime):
+        if (folder / RESULT).exists() or (folder / STOP_FILE).exists():
+            continue
+        with suppress(FolderError):  # a corrupt run must not block new ones
+            member = read_member(folder)
+            if not member.invitation and member.device.folder == device:
+                runs[folder] = member
+    return runs
 
 
 def run_member(folder: Path, say: Callable[[str], None]) -> dict[str, Any]:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -57,6 +59,13 @@ class TrainRequest:
     other_models: Sequence[str] = ()
     explain: bool = False
     member_rows: tuple[int, ...] = ()
+
+    @property
+    def digest(self) -> str:
+        """Fingerprint of the arguments with absolute paths of the data, as 16 hex digits. Raises RecipeError."""
+        values = asdict(replace(self, data=(), rows=_collect_row_options(self), explain=False))
+        stated = {key: value for key, value in values.items() if value}  # a later release may add fields
+        return hashlib.sha256(json.dumps(stated, sort_keys=True).encode()).hexdigest()[:16]
 
 
 @dataclass(frozen=True)

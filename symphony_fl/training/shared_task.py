@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import shlex
 from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import replace
@@ -22,8 +23,8 @@ from symphony_fl.config.paths import parse_reward_model, resolve_row_paths
 from symphony_fl.config.recipe import LocalRecipeError
 from symphony_fl.config.rows import RowsOptions
 from symphony_fl.data.examples import load_examples
-from symphony_fl.data.labels import find_intended_label, fold_label
-from symphony_fl.data.tables import DataError
+from symphony_fl.data.labels import find_intended_label, find_respellings, fold_label
+from symphony_fl.data.names import list_names
 from symphony_fl.data.templates import escape
 from symphony_fl.errors import printable
 from symphony_fl.launch.run_directory import read_run_name
@@ -101,10 +102,11 @@ def plan_shared_task(
             raise LocalRecipeError("--from: with --peers, it must name an earlier run with peers")
         recipe = _change(recipe, "adapter", start=f"run:{read_run_name(Path(recipe.adapter.start))}")
     own |= {"data": own.pop("source"), "rewards": options.rewards, "env": options.env, "tools": options.tools}
+    own["label_map"] = options.label_map
     own["public"] = own["data"] * options.public
     names = [entry if parse_reward_model(entry) else os.path.basename(entry) for entry in options.rewards]
     code = {"env": os.path.basename(options.env), "tools": list(map(os.path.basename, options.tools))}
-    return _change_rows(recipe, rewards=names, **code), Bindings(
+    return _change_rows(recipe, rewards=names, label_map=[], **code), Bindings(
         **{key: {options.name: value} for key, value in own.items() if value}
     )
 
@@ -184,21 +186,40 @@ def differs_beyond_labels(draft: Recipe, final: Recipe) -> bool:
     )
 
 
-def find_new_labels(local: Recipe) -> list[str]:
-    """Return the answers in the owner's files that are neither labels of the task nor rare typos. Raises DataError.
+def count_own_labels(local: Recipe) -> Counter[str]:
+    """Count the answers in the owner's files, if the task has labels. Raises DataError.
 
-    In a private run, only the test rows can add labels.
+    In a private run, only the test rows count.
     """
     rows = local.tasks.rows[0]
     counts = Counter[str]()
     training = "" if local.privacy.epsilon else rows.source
     for source, split in ((training, rows.split), (rows.test, rows.test_split)):
         if rows.labels and source:
-            try:
-                counts += _count_answers(rows, source, split)
-            except DataError as error:
-                hint = "; the file needs the columns of the task above" if "column" in str(error) else ""
-                raise DataError(f"{error}{hint}") from None
+            counts += _count_answers(rows, source, split)
+    return counts
+
+
+def describe_label_mismatch(local: Recipe, new_labels: list[str]) -> list[str]:
+    """Return warnings if the owner's `new_labels` resemble those of the task, or if it has none of the task's."""
+    known = local.tasks.rows[0].labels
+    if similar := find_respellings(new_labels, known):
+        flags = shlex.join(word for pair in similar.items() for word in ("--label", "=".join(pair)))
+        return [
+            f"warning: your labels {list_names(similar)} resemble others; to merge them, add {printable(flags)}"
+        ]
+    if new_labels and set(map(fold_label, known)).isdisjoint(map(fold_label, count_own_labels(local))):
+        return [
+            f"warning: your data has none of the task's labels; if {list_names(new_labels)} stand for them, "
+            "add --label YOURS=THEIRS for each"
+        ]
+    return []
+
+
+def find_new_labels(local: Recipe) -> list[str]:
+    """Return the owner's answers that are neither labels of the task nor rare typos. Raises DataError."""
+    rows = local.tasks.rows[0]
+    counts = count_own_labels(local)
     labels = {fold_label(label): label for label in rows.labels}
     for answer, count in counts.most_common():
         if count > MAX_TYPO_ROWS or not find_intended_label(answer, labels.values()):
@@ -225,7 +246,7 @@ def check_own_data(local: Recipe, new_labels: list[str], report: Callable[[str],
 
 def _count_answers(rows: RowsOptions, source: str, split: str) -> Counter[str]:
     """Return the number of rows with each answer in a source. Raises DataError."""
-    columns = rows.model_dump(include={"config", "prompt", "answer", "template"})
+    columns = rows.model_dump(include={"config", "prompt", "answer", "template", "label_map"})
     examples = load_examples(source, split=split, use_layout=rows.layout == "auto", **columns)
     return Counter(filter(None, examples.first_answers()))
 

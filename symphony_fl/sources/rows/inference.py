@@ -83,6 +83,7 @@ def profile_data(rows: RowsOptions, progress: Callable[[str], None]) -> DataProf
             use_layout=rows.layout == "auto",
             every_reply=not rows.rewards,
             multilabel=rows.metric == "set",
+            label_map=rows.label_map,
             progress=progress,
         )
         for source in rows.files or [rows.source]

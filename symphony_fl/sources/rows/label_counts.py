@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import json
+import shlex
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from symphony_fl.config.rows import MAX_LABELS
-from symphony_fl.data.labels import find_intended_label, fold_label
+from symphony_fl.data.labels import find_intended_label, find_respellings, fold_label
 
 ROWS_PER_LABEL = 4  # on average, at least, unless every label recurs
 MAX_LABEL_LENGTH = 64
@@ -43,6 +45,10 @@ class LabelCounts:
         if self.typos:
             typos = (f"{typo!r} for {label!r}" for typo, label in self.typos.items())
             lines.append(f"warning: probable typos are not labels: {_join(typos)}")
+        if similar := find_respellings(self.rows):
+            pairs = json.dumps([f"{label}={other}" for label, other in similar.items()], ensure_ascii=False)
+            fix = shlex.quote(f"tasks.rows.label_map={pairs}")
+            lines.append(f"warning: similar labels are separate classes; to merge them, add {fix}")
         average = sum(self.rows.values()) / len(self.rows)
         if rare := [f"{label!r} {count:,}" for label, count in self.rows.items() if count * RARITY < average]:
             lines.append(

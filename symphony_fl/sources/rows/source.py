@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from symphony_fl.build.sources import PlanContext, ProposerContext, Report, Source, Values
 from symphony_fl.config.learning import PromptsOptions, VotesOptions
@@ -36,6 +36,7 @@ class Rows(Source):
     name = "rows"
     noun = "rows of a table"
     proposers = (VotesOptions, PromptsOptions)
+    own_options = ("label_map",)
 
     @property
     def selector(self) -> Values:
@@ -125,6 +126,9 @@ class Rows(Source):
     def check_data(self, recipe: Recipe, rows: RowsOptions, skill: PromptAnswer, report: Report) -> None:
         if isinstance(recipe.selfplay, VotesOptions):
             report_unlabelled(skill.list_parts(), report)
+
+    def build_skill(self, recipe: Recipe, rows: RowsOptions, **fields: Any) -> PromptAnswer:
+        return self.skill(**fields, label_map=tuple(rows.label_map))
 
     def choose_shares(self, recipe: Recipe, skills: Sequence[PromptAnswer]) -> tuple[float, float]:
         if isinstance(options := recipe.selfplay, PromptsOptions):

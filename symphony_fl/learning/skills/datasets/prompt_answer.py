@@ -108,6 +108,7 @@ class PromptAnswer:
     keeps_duplicates: bool = False
     canaries: int = 0
     privacy_unit: str | None = None
+    label_map: tuple[str, ...] = ()
     reads_source: ClassVar[bool] = False  # a request's prompt and answer show the agent's private data
     runs_tools: ClassVar[bool] = False  # a completion is the transcript of an episode
     fixed_options: ClassVar[tuple[str, ...]] = ()  # that `symphony eval` cannot change
@@ -525,6 +526,7 @@ class PromptAnswer:
             self.check_roles,
             self.canaries if deduplicate else 0,
             self._describe_public_form() if deduplicate and self.is_protected else None,
+            self.label_map,
         )
 
     def _describe_public_form(self) -> PublicForm:

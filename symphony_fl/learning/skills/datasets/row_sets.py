@@ -50,6 +50,7 @@ class RowSource:
     check_roles: RoleCheck | None = None
     canaries: int = 0
     protected: PublicForm | None = None
+    label_map: tuple[str, ...] = ()
 
     def read_table(self, progress: Callable[[str], None] | None = None) -> Table:
         """Read the dataset's rows. Raises DataError."""
@@ -153,6 +154,7 @@ def load_row_set(
             every_reply=source.every_reply,
             multilabel=source.metric == "set",
             labels=source.labels,
+            label_map=source.label_map,
             check_roles=source.check_roles,
             check_answer=partial(check_answer, source.metric) if needs_answers else None,
             progress=progress,
