@@ -11,15 +11,18 @@ from os.path import commonprefix
 from typing import NamedTuple
 
 import torch
+from torch.nn.utils.rnn import pad_sequence
 
 from symphony_fl.learning.model.forward import Forward
 from symphony_fl.learning.model.tokenizer import Tokenizer
-from symphony_fl.learning.prompts.markers import decode_texts
+from symphony_fl.learning.prompts.context import prompt_tokens
+from symphony_fl.learning.prompts.markers import decode_texts, encode_completions
 from symphony_fl.learning.prompts.prompt import Prompt
-from symphony_fl.learning.prompts.stop_strings import is_stopped
+from symphony_fl.learning.prompts.stop_strings import ending, is_stopped
+from symphony_fl.learning.prompts.targets import format_target
 from symphony_fl.learning.rl.host_reads import read_tokens
 from symphony_fl.learning.rl.micro_batches import Tokens, split_rows
-from symphony_fl.learning.rl.shared_prompts import read_prompts
+from symphony_fl.learning.rl.shared_prompts import read_prompts, score_tokens
 from symphony_fl.learning.skills.text import reopen_thoughts
 from symphony_fl.learning.skipped import LogitsNotFinite
 
@@ -104,6 +107,36 @@ def run_searches(forward: Forward, searches: Sequence[Search], tokens: Tokens) -
         for part in split_rows(forward, tokens.select(torch.tensor(owners)), "sample"):
             if rows := [row for row in dict.fromkeys(owners[part]) if searches[row].live]:
                 _run_batch(forward, [searches[row] for row in rows], tokens.select(torch.tensor(rows)))
+
+
+def score_answers(
+    forward: Forward, tokenizer: Tokenizer, prompt: Prompt, ends: Collection[int], texts: Sequence[str]
+) -> list[float]:
+    """Return each text's log-probability as the whole answer, or -inf for all if one exceeds the context."""
+    (start,) = prompt_tokens(tokenizer, [(prompt.text, prompt.whole)])
+    stop = ending(tokenizer, prompt.stop)
+    rows = encode_completions(tokenizer, [format_target(tokenizer, prompt, text) + stop for text in texts])
+    end_ids = torch.tensor(sorted(set(ends)), device=forward.device)
+    if not stop:
+        rows = [[*row, min(ends)] for row in rows]
+    if forward.context and len(start) + max(map(len, rows)) > forward.context:
+        return [-math.inf] * len(texts)
+    tensors = [torch.tensor(row, device=forward.device) for row in rows]
+    ids = pad_sequence(tensors, True, tokenizer.pad_token_id)
+    mask = pad_sequence(list(map(torch.ones_like, tensors)), True)
+    prompt_ids = ids.new_tensor([start] * len(rows))
+
+    def score(logits: torch.Tensor, indices: torch.Tensor) -> torch.Tensor:
+        """Return the tokens' log-probabilities, where any of the `ends` counts for another."""
+        targets = ids.flatten()[indices]
+        logprobs = logits.log_softmax(dim=-1)
+        chosen = logprobs.gather(-1, targets.unsqueeze(-1)).squeeze(-1)
+        return torch.where(targets == min(ends), logprobs[..., end_ids].logsumexp(dim=-1), chosen)
+
+    tokens = Tokens(prompt_ids, torch.ones_like(prompt_ids), ids, mask)
+    with torch.no_grad():
+        logprobs = score_tokens(forward, tokens, score, packs_short=True)
+    return logprobs.masked_fill(mask == 0, 0.0).sum(dim=1).tolist()
 
 
 def _group_by_prefix(texts: Sequence[str]) -> list[list[int]]:

@@ -43,7 +43,7 @@ from symphony_fl.learning.prompts.context import prompt_tokens, readable
 from symphony_fl.learning.prompts.prompt import Prompt, as_prompt, task_prompt
 from symphony_fl.learning.prompts.stop_strings import StopStrings, completion_texts
 from symphony_fl.learning.report import find_truncated
-from symphony_fl.learning.rl.beam_search import Search, run_searches
+from symphony_fl.learning.rl.beam_search import Search, run_searches, score_answers
 from symphony_fl.learning.rl.episode_sampling import Choose, play_episodes
 from symphony_fl.learning.rl.inverse_cdf import draw_tokens, to_fixed_point
 from symphony_fl.learning.rl.micro_batches import (
@@ -56,6 +56,7 @@ from symphony_fl.learning.rl.micro_batches import (
 from symphony_fl.learning.rl.rewards import score_completions
 from symphony_fl.learning.rl.shared_prompts import read_prompts
 from symphony_fl.learning.skills import Task
+from symphony_fl.learning.skills.base import JudgedVote
 from symphony_fl.learning.skills.text import reopen_thoughts
 from symphony_fl.learning.skipped import LogitsNotFinite, PromptTooLong
 from symphony_fl.learning.step_hook import run_step_hook
@@ -267,12 +268,12 @@ def generate_answers(
 
     At temperature 0, a beam search finds the candidates. At any other, the one sample is the only candidate.
     """
+    ends = (tokenizer.eos_token_id, *options.get("end_ids", ()))
     if options["temperature"] or not any(prompt.vote for prompt in prompts):
         drawn = generate(forward, tokenizer, prompts, **options)
         counts = [1] * len(prompts)
     else:
         limit = options["max_new_tokens"]
-        ends = (tokenizer.eos_token_id, *options.get("end_ids", ()))
         drawn, counts = _search_candidates(forward, tokenizer, prompts, limit, ends, options.get("observe"))
     starts = [0, *accumulate(counts)]
     logprobs = drawn.logprobs.sum(dim=1).tolist()
@@ -281,7 +282,11 @@ def generate_answers(
     support: dict[int, float] = {}
     for row, (start, end) in enumerate(pairwise(starts)):
         if vote := prompts[row].vote:
-            winner, texts[row], support[row] = vote.choose(drawn.texts[start:end], logprobs[start:end])
+            choose = vote.choose
+            if isinstance(vote, JudgedVote):
+                score = partial(score_answers, forward, tokenizer, prompts[row], ends)
+                choose = partial(vote.judge, score=score)
+            winner, texts[row], support[row] = choose(drawn.texts[start:end], logprobs[start:end])
             rows[row] += winner
     return replace(drawn.select(rows), texts=texts, support=support)
 

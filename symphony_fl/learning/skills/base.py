@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal, Protocol, runtime_checkable
 
@@ -84,6 +84,20 @@ class Vote(Protocol):
 
     def choose(self, completions: Sequence[str], logprobs: Sequence[float]) -> tuple[int, str, float]:
         """Return the winner's index, its answer, and its support in [0, 1]."""
+
+
+Scorer = Callable[[Sequence[str]], Sequence[float]]
+"""Returns the model's log-probability of each text as the answer to a prompt."""
+
+
+@runtime_checkable
+class JudgedVote(Vote, Protocol):
+    """A vote that proposes further candidates, which the model scores."""
+
+    def judge(
+        self, completions: Sequence[str], logprobs: Sequence[float], score: Scorer
+    ) -> tuple[int, str, float]:
+        """Return the same as `choose`, among the completions and the proposals."""
 
 
 @dataclass(frozen=True)
