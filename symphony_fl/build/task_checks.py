@@ -111,7 +111,8 @@ def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
         *source.list_constraints(rows),
     ):
         if not valid and getattr(rows, key) != getattr(default, key):
-            raise RecipeError(f"tasks.rows.{key} = {getattr(rows, key)!r:.200}: {fix}")
+            public = f"tasks.rows.{key}: {fix}"  # the value may be that of a device's owner
+            raise RecipeError(f"tasks.rows.{key} = {getattr(rows, key)!r:.200}: {fix}", public)
     try:
         if rows.template:
             template = parse_template(rows.template)

@@ -14,7 +14,7 @@ from clients.client_app import app
 from clients.protocol.error_replies import Refused
 from clients.protocol.messages import CONFIG, NONCE, pack_greeting
 from clients.service.service import Service
-from symphony_fl.build import resources
+from symphony_fl.build import local_data, resources
 from symphony_fl.identity.proof_of_possession import new_nonce
 
 
@@ -25,6 +25,7 @@ def enter_supernode(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     for name in ("_local", "_private"):  # restored after the test
         monkeypatch.setattr(resources, name, getattr(resources, name))
+    monkeypatch.setattr(local_data, "_bindings", local_data._bindings)
 
 
 def pack_handshake(run: str, *overrides: str) -> RecordDict:
@@ -72,3 +73,29 @@ def test_pins_apply_to_later_runs(tmp_path: Path) -> None:
 def test_an_invalid_partition_id_is_named(node_config: dict) -> None:
     with pytest.raises(Refused, match="partition-id must be a non-negative integer"):
         start_run(node_config, "run")
+
+
+@pytest.mark.parametrize(
+    ("settings", "reason"),
+    [
+        ({"data": "secret.csv"}, "data secret.csv: no such file"),
+        ({"tools": "secret.py"}, "tools secret.py: must be FILE.py"),
+        ({"reward": "secret.py:score"}, "no such file or module"),
+        ({"answer": "secret"}, "need --data"),
+        ({"epsilon": "secret"}, "epsilon = 'secret'"),
+        ({"epsilon": -1}, "must be from 0"),
+        ({"memory-limit": "secret"}, "such as 2.5GB"),
+    ],
+)
+def test_only_the_owner_sees_why_a_setting_is_invalid(settings: dict, reason: str, caplog) -> None:
+    with pytest.raises(Refused, match="the node's log has the reason") as error:
+        start_run({"partition-id": 0} | settings, "run")
+    assert reason in caplog.text
+    assert "secret" not in str(error.value)
+
+
+def test_a_budget_is_remembered_and_an_unknown_key_gets_a_warning(caplog) -> None:
+    for settings in ({"epsilon": 8}, {"epsilom": 0}):
+        with pytest.raises(Refused, match="this device has a privacy budget"):
+            start_run({"partition-id": 0} | settings, "run")
+    assert "unknown key 'epsilom' has no effect; did you mean 'epsilon'?" in caplog.text

@@ -14,10 +14,12 @@ from pathlib import Path
 
 import pytest
 
+from symphony_fl.cli import peers
 from symphony_fl.cli.main import main
 from symphony_fl.cli.members import _list_required_options
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.edge.device import Device, Needs
+from symphony_fl.edge.invitations import split_invitation
 from symphony_fl.edge.lobby import Lobby, borrow_endpoint
 from symphony_fl.edge.member import RunMember
 from symphony_fl.examples import DATA
@@ -82,6 +84,16 @@ def lobby(task, open_endpoint):
         ("--yes --data other=theirs.csv", None, "the task is named 'mine'"),
         ("--yes --data theirs.csv --model smollm2", None, "the run trains"),
         ("--yes --data columns.csv", None, "needs the columns of the task"),
+        ("--yes --data columns.csv --prompt body --prompt kind", None, "one column for each"),
+        (
+            "--data columns.csv --prompt body --answer kind --label late=new",
+            "y\nn\n",
+            "adds the labels 'new'",
+        ),
+        ("--data spell.csv", "y\nn\n", "add --label la-te=late --label mony=money"),
+        ("--data numbers.csv", "y\nn\n", "none of the task's labels; if '0', '1' stand"),
+        ("--data numbers.csv --label 2=late", "y\nn\n", "'2=late' matches no row"),
+        ("--yes --data numbers.csv --label 0", None, "must be FROM=TO"),
         ("--yes --data long.csv", None, "cannot add the answer"),
     ],
 )
@@ -90,6 +102,8 @@ def test_nothing_is_shared_without_consent_and_usable_data(
 ):
     write_rows("theirs.csv", "late", "secret"), write_rows("long.csv", "late", "x" * 65)
     write_rows("columns.csv", "late", header=("body", "kind"))
+    write_rows("spell.csv", "la-te", "mony")
+    write_rows("numbers.csv", "0", "1")
     monkeypatch.setattr(sys, "stdin", io.StringIO(typed))
     sys.stdin.isatty = lambda: typed is not None
     assert (
@@ -156,6 +170,53 @@ def test_a_shared_count_sets_the_weights_and_the_length(task, lobby, open_endpoi
     assert shared_task.describe_task(final)["weights"].startswith("17%, 67%, 17%")
 
 
+@pytest.fixture
+def found(task, folder, open_endpoint, monkeypatch):
+    """Found a run, whose invitation a friend with 1,200 rows accepts at once."""
+    monkeypatch.setenv("SYMPHONY_HOME", str(folder))
+    endpoint, did = open_endpoint("friend")
+    device = Device(folder / "own", 0, "", None, False, direct=LOCAL[1])
+
+    def read(line):
+        print(line)
+        if "symphony up --join" in line:
+            joiner = Joiner(endpoint, split_invitation(line.split()[3])[1], did)
+            joiner.share_rows(1200)
+            joiner.accept_draft([])
+
+    monkeypatch.setattr(peers, "_say", read)
+    return lambda **changes: peers.found_run(replace(task, agents=2, **changes), device, None, dry_run=False)
+
+
+def test_a_repeated_command_finds_its_unfinished_run(found, capsys):
+    first = found()
+    assert found(data=["./mine.csv"]) == first
+    assert found(overrides=["seed=1"]) != first
+    assert f"symphony resume {first}" in capsys.readouterr().out
+    (first / "result.json").touch()
+    assert found() != first
+
+
+@pytest.mark.parametrize(("typed", "weights"), [(None, []), ("n\n", []), ("y\n", [1, 4])])
+def test_weights_need_the_founders_consent(found, typed, weights, monkeypatch):
+    monkeypatch.setattr(sys, "stdin", io.StringIO(typed))
+    sys.stdin.isatty = lambda: typed is not None
+    recipe = load_recipe(str(found() / "recipe.json"))
+    assert recipe.learner.weights == weights and recipe.rounds > 14
+
+
+def test_similar_labels_in_one_plan_can_be_mapped(task, capsys):
+    request = replace(
+        task, data=[write_rows("both.csv", "shipping", "shiping", "shopping", "tier 1", "tier 11")]
+    )
+    fix = 'tasks.rows.label_map=["shiping=shipping"]'
+    shared_task.plan_shared_task(request, print)
+    assert fix in capsys.readouterr().out
+    recipe, bindings = shared_task.plan_shared_task(replace(request, overrides=[fix]), print)
+    assert "shiping" not in recipe.to_json()
+    assert not shared_task.find_new_labels(shared_task.bind_recipe(recipe, bindings))
+
+
 def test_labels_are_merged_by_spelling_and_stay_text(task, folder):
     draft, bindings = shared_task.plan_shared_task(task, print)
     theirs = replace(
@@ -219,7 +280,10 @@ def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, 
             lines.append(line)
         return line
 
-    write_rows("mine.csv", "late", "money"), write_rows("theirs.csv", "late", "login", count=180)
+    (
+        write_rows("mine.csv", "late", "money"),
+        write_rows("theirs.csv", "0", "login", header=("text", "kind"), count=180),
+    )
     for home in "ab":
         empty_store(private_folder(folder / home))
     with ExitStack() as stack:
@@ -231,11 +295,15 @@ def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, 
             chat_model,
             "--peers",
             "2",
+            "--share-count",
             "rounds=2",
             "tracking.plots=false",
         )
         command = shlex.split(read_until(founder, "symphony up").replace(" FILE", " theirs.csv"))[1:]
-        for process in (start("b", *command, "--yes", "--share-count"), founder):
+        for process in (
+            start("b", *command, "--yes", "--share-count", "--answer=kind", "--label=0=late"),
+            founder,
+        ):
             output = process.stdout.read()
             assert process.wait() == 0, output
             assert "'late', 'login', 'money'" in output and "round 2/2" in output
