@@ -118,15 +118,17 @@ class RowsOptions(Options):
         "writer of the generated queries' questions (selfplay=queries): self, a chat model, or an OpenAI-compatible "
         "endpoint as URL#MODEL, which receives names and values of the database; empty: templates",
     )
-    linking: Literal["words", "auto"] = option(
+    linking: Literal["words", "auto", "full"] = option(
         "words",
-        "format of a database's prompts; auto, which `symphony train` sets, shows up to 64 columns whole, infers keys "
-        "from values, and converts blanks and Unix times; words shows up to 24 columns that match the question",
+        "format of a database's prompts; words shows up to 24 columns that match the question; auto shows up to 64 "
+        "whole, infers keys from values, and converts blanks and Unix times; full, which `symphony train` sets, also "
+        "prefers tables to views, shows every named text, and finds more keys",
     )
-    grammar: Literal["templates", "composed"] = option(
+    grammar: Literal["templates", "composed", "business"] = option(
         "templates",
         "generated questions about a database; composed adds nested queries, set operations and HAVING, leaves the "
-        "joins to a program, and needs `candidates`",
+        "joins to a program, and needs `candidates`; business also asks about periods, missing values, "
+        "two columns, revenue and self-joins",
     )
     public: bool = option(
         False, "the rows are public, so cohorts may exchange solutions of them (cohorts.share)"
@@ -146,6 +148,10 @@ class RowsOptions(Options):
         "tables and columns of a database that are never read, as TABLE or TABLE.COLUMN, with * for any text",
     )
     reveal: list[str] = option([], "columns of a database that only look secret, in the form of `exclude`")
+    foreign_keys: list[str] = option(
+        [],
+        "further foreign keys of a database, as orders.user_id=customers.id; & joins a composite key's pairs",
+    )
     env: str = option(
         "",
         "environment as file.py:NAME or module:NAME: a class by TRL's contract, a factory, or a dict of them",

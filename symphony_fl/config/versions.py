@@ -144,6 +144,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "linking": "words",
         "exclude": [],
         "reveal": [],
+        "foreign_keys": [],
         "grammar": "templates",
         "candidates": 0,
         "cells": "real",

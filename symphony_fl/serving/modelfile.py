@@ -64,7 +64,7 @@ def build_modelfile(recipe: Recipe, skill_name: str, report: Callable[[str], Non
             report(f"warning: a Modelfile cannot hold the stop string {stop!r}; pass it with each request")
     if form.get("stop_after"):
         report("warning: Ollama cannot stop after a marked answer, so completions may continue beyond it")
-    if any(rows.grammar == "composed" for rows in recipe.tasks.rows):
+    if any(rows.grammar != "templates" for rows in recipe.tasks.rows):
         report(
             "warning: this model leaves out joins, which Ollama cannot add; serve it with sf.load, or train with "
             "tasks.rows.grammar=templates"

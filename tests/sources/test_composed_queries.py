@@ -170,13 +170,6 @@ def test_an_unlikely_or_unrelated_answer_is_unsure(schema):
     assert build_vote(schema, "Sort the readers in Lyon by age.").choose([query], [-0.1])[2] < 0.5
 
 
-def test_a_dropped_value_is_restored(schema):
-    _, sql, _ = build_vote(schema, "How many readers are in Graz?").choose(
-        ["SELECT COUNT(*) FROM books"], [-0.5]
-    )
-    assert sql == """SELECT COUNT(*) FROM readers WHERE "home town" = 'Graz'"""
-
-
 def test_templates_compare_numbers_that_are_stored_as_text(tmp_path):
     with closing(sqlite3.connect(tmp_path / "a.sqlite")) as database:
         database.executescript(

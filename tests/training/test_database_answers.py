@@ -158,7 +158,7 @@ def test_no_password_reaches_a_message_or_a_file(url, chat_model, tmp_path, caps
 
 def test_a_recipe_without_the_prompt_format_keeps_the_earlier_one(plan, tmp_path):
     values = json.loads(plan(write_shop(tmp_path / "shop.db"), FEW).to_json())
-    assert values["tasks"]["rows"][0].pop("linking") == "auto"
+    assert values["tasks"]["rows"][0].pop("linking") == "full"
     (tmp_path / "recipe.json").write_text(json.dumps(values))
     recipe = sf.load_recipe(str(tmp_path / "recipe.json"))
     assert build_row_skill(recipe, recipe.tasks.rows[0]).schema.reading.linking == "words"

@@ -1,12 +1,15 @@
 """Translation of an SQLite query into one with the same result on PostgreSQL.
 
 sqlglot translates the syntax. Each table becomes a subquery that gives its visible columns as the snapshot holds them,
-with dates as text and booleans as numbers, so the server sees no name that the schema lacks.
+with dates as text and booleans as numbers, so the server sees no name that the schema lacks. Enums, intervals and
+the other `NATIVE_TYPES` keep their type, except where a query treats them as text.
 """
 
 from __future__ import annotations
 
 import re
+from contextlib import suppress
+from functools import lru_cache
 from typing import Any, ClassVar
 
 from sqlglot import ErrorLevel, exp, parse_one
@@ -19,6 +22,7 @@ from symphony_fl.errors import get_first_line
 from symphony_fl.learning.executors.sql_catalogue import fold_name, quote
 from symphony_fl.learning.executors.sql_functions import FUNCTIONS
 from symphony_fl.learning.executors.sql_guard import SqlError, SqlLimits
+from symphony_fl.sources.databases.postgres import NATIVE_TYPES, read_tables
 from symphony_fl.sources.databases.schema import Schema
 from symphony_fl.sources.databases.snapshots import read_manifest
 
@@ -47,14 +51,31 @@ class _Verbatim(SQLite):
         }
 
 
+@lru_cache(maxsize=64)
+def _load_tables(schema: Schema) -> dict[str, Any]:
+    """Return the manifest's tables with folded names, and with the visible columns as a query reads them."""
+    stored = read_manifest(schema.file)["tables"]
+    if not all("types" in table for table in stored.values()):  # a copy by release 0.4
+        stored |= read_tables(str(schema.source), schema.reading)
+    tables = {}
+    for name in schema.tables:
+        types = stored[name].get("types", {})
+        columns = {}
+        for column, (declared, sql) in stored[name]["columns"].items():
+            if sql != "NULL":
+                columns[fold_name(column)] = (
+                    declared,
+                    quote(column) if types.get(column) in NATIVE_TYPES else sql,
+                )
+        types = {fold_name(column): kind for column, kind in types.items()}
+        tables[fold_name(name)] = {"name": stored[name]["name"], "columns": columns, "types": types}
+    return tables
+
+
 def translate(schema: Schema, sql: str, limits: SqlLimits) -> str:
     """Return a query for the schema's server. Raises SqlError if it has no translation."""
-    stored = read_manifest(schema.file)["tables"]
-    tables = {fold_name(name): stored[name] for name in schema.tables}
-    columns = {
-        name: {fold_name(one): form for one, form in table["columns"].items() if form[1] != "NULL"}
-        for name, table in tables.items()
-    }
+    tables = _load_tables(schema)
+    columns = {name: table["columns"] for name, table in tables.items()}
     try:
         tree: Any = parse_one(sql, read=_Verbatim)
         names = {name for table in columns.values() for name in table}
@@ -72,6 +93,12 @@ def translate(schema: Schema, sql: str, limits: SqlLimits) -> str:
             for column in scope.columns:
                 if isinstance(table := scope.sources.get(column.table), exp.Table):
                     column.meta["type"] = types.get(table.name, {}).get(column.name)
+                source, _ = scope.selected_sources.get(column.table, (None, None))
+                if isinstance(source, exp.Table) and source.name in tables:
+                    column.meta["table"] = source.name
+                    column.meta["native"] = tables[source.name]["types"].get(column.name)
+        for node in tree.find_all(exp.JSONExtract, exp.JSONExtractScalar):
+            node.meta["is_number"] = _extracts_numbers(node, schema, limits)
         used = {column.name for column in tree.find_all(exp.Column)}
         for table in sources:
             if table.name not in tables:
@@ -92,6 +119,33 @@ def translate(schema: Schema, sql: str, limits: SqlLimits) -> str:
         raise SqlError("invalid", f"cannot be translated for PostgreSQL: {get_first_line(error)}") from None
 
 
+def _extracts_numbers(node: Any, schema: Schema, limits: SqlLimits) -> bool:
+    """Return whether a path into a JSON column leads only to numbers in the copy."""
+    column = node.find(exp.Column)
+    if not column or "table" not in column.meta:
+        return False
+    arguments = f"{node.this.sql('sqlite')}, {node.expression.sql('sqlite')}"
+    source = f"{quote(column.meta['table'])} AS {quote(column.table)}"
+    with schema.open() as database, suppress(SqlError):
+        rows = database.query(f"SELECT DISTINCT json_type({arguments}) FROM {source}", limits)
+        types = {kind for (kind,) in rows} - {None, "null"}
+        return bool(types) and types <= {"integer", "real"}
+    return False
+
+
+def _is_used_as_text(column: Any) -> bool:
+    """Return whether a column of one of the `NATIVE_TYPES` stands where its type is not valid."""
+    parent = column.parent
+    if isinstance(parent, exp.EQ | exp.NEQ | exp.In):  # an unknown label of an enum would be an error
+        sides = parent.iter_expressions()
+        return column.meta["native"] == "enum" and all(
+            isinstance(one, exp.Column | exp.Literal) for one in sides
+        )
+    if isinstance(parent, exp.DPipe | exp.GroupConcat):
+        return True
+    return isinstance(parent, exp.Func) and not isinstance(parent, exp.AggFunc)
+
+
 def _fill(template: str, a: Any, b: Any = None) -> Any:
     """Return a PostgreSQL expression with copies of two nodes in place of `:a` and `:b`."""
     return exp.replace_placeholders(parse_one(template, read="postgres"), a=a.copy(), b=b and b.copy())
@@ -108,6 +162,14 @@ def _translate_node(node: Any, schema: Schema, limits: SqlLimits) -> Any:
         with schema.open() as database:
             return exp.convert(database.query(f"SELECT {node.sql('sqlite')}", limits)[0][0])
     match node:
+        case exp.Column() if node.meta.get("native") in NATIVE_TYPES and _is_used_as_text(node):
+            return exp.cast(node, "text")
+        case exp.Sum() | exp.Avg() if node.this.meta.get("native") == "interval":
+            pass
+        case exp.Is() if isinstance(node.expression, exp.Boolean) and isinstance(node.this, exp.Column):
+            node.set("this", _fill("(:a <> 0)", node.this))
+        case exp.If() if isinstance(node.this, exp.Column) and node.this.meta.get("native") == "bool":
+            node.set("this", _fill("(:a <> 0)", node.this))
         case exp.Like():
             return exp.ILike(**node.args | {"this": exp.cast(node.this, "text")})
         case exp.EQ() | exp.In():  # keys that are numbers in one table and text in another
@@ -131,19 +193,26 @@ def _translate_node(node: Any, schema: Schema, limits: SqlLimits) -> Any:
             node.set("this", exp.cast(node.this, "int"))
         case exp.Column() if isinstance(node.parent, exp.Where | exp.Connector | exp.Not):
             return _fill("(:a <> 0)", node)
-        case exp.Literal() if (
-            isinstance(node.parent, exp.Predicate) and node.parent.this.meta.get("type") == "TEXT"
-        ):
-            return exp.Literal.string(node.name)
+        case exp.Literal() if isinstance(node.parent, exp.Predicate):
+            return _translate_value(node, node.parent.this.meta)
         case exp.JSONExtract() | exp.JSONExtractScalar():
             text = exp.JSONExtractScalar(this=exp.cast(node.this, "json"), expression=node.expression)
             is_number = isinstance(node.parent, exp.Sum | exp.Avg) or any(
                 one.is_number for one in (node.parent or node).iter_expressions()
             )
-            return exp.cast(text, "decimal") if is_number else text
+            return exp.cast(text, "decimal") if is_number or node.meta.get("is_number") else text
         case exp.Select():
             _aggregate_bare_columns(node)
     return node
+
+
+def _translate_value(literal: Any, column: dict[str, Any]) -> Any:
+    """Return a literal in the type of the column that it is compared with."""
+    if column.get("native") == "bool" and literal.is_string:
+        return _fill("CAST(CAST(:a AS boolean) AS int)", literal)
+    if column.get("type") == "TEXT" and column.get("native") != "interval":  # '5' would mean seconds
+        return exp.Literal.string(literal.name)
+    return literal
 
 
 def _translate_date(function: str, arguments: list[Any]) -> Any:

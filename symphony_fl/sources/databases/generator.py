@@ -26,6 +26,7 @@ MAX_QUERY_CHARS = 240
 _DRAWS = 2000  # of a query before its shape counts as impossible; most fail before they are run
 _RUNS = 60  # of the drawn queries
 _PROBE_DRAWS = 200  # within which an agent's tables must give a query of a shape
+_P_SKIP_VIEW = 0.75  # so that most questions are about tables
 _P_COMPOSE_UNLINKED = 0.5  # probability that the grammar writes the question about a table without links
 
 
@@ -95,6 +96,9 @@ class Generator:
             query: Query | ComposedQuery
             try:
                 table = choose(rng, self.tables)
+                is_view = self.schema.reading.asks_business and self.schema.tables[table].is_view
+                if is_view and rng.random() < _P_SKIP_VIEW:
+                    continue
                 question = ""
                 # The grammar needs a noun for the rows, and people mostly look values up in a table without links.
                 can_compose = self.schema.reading.composes and re.match(r"[^\W\d_]{3}\D*$", table)
@@ -118,10 +122,12 @@ class Generator:
         """Draw a question of the grammar, its query, and that as plain SQL. Raises NoQuery."""
         from sqlglot import exp, parse_one
 
-        from symphony_fl.sources.databases.grammar.requests import compose_request
+        from symphony_fl.sources.databases.grammar.business import BUSINESS_FORMS
+        from symphony_fl.sources.databases.grammar.requests import FORMS, compose_request
         from symphony_fl.sources.databases.resolver import resolve_query
 
-        question, sql = compose_request(self.schema, table, shape, rng)
+        forms = BUSINESS_FORMS if self.schema.reading.asks_business else FORMS
+        question, sql = compose_request(self.schema, table, shape, rng, forms)
         tree = parse_one(sql, read="sqlite")
         resolved = resolve_query(self.schema, sql)
         literals = [one.name for one in tree.find_all(exp.Literal) if isinstance(one.parent, exp.Predicate)]

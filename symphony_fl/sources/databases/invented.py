@@ -10,6 +10,7 @@ import random
 import re
 import sqlite3
 from contextlib import closing
+from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import lru_cache
 
@@ -23,6 +24,8 @@ from symphony_fl.sources.databases.tables import Column, Table
 from symphony_fl.storage.folders import made, symphony_folder, write_atomically
 
 _P_WHOLE_NUMBER = 0.9
+_P_OPTIONAL_COLUMN = 0.2
+_P_MISSING_CELL = 0.2
 ROWS = 40  # of a table
 CATEGORIES = 8  # values of a text column that repeats
 _WORDS = (
@@ -62,7 +65,13 @@ def invent_database(schema: Schema) -> Schema:
     with FileLock(file.with_suffix(".lock")):
         if not file.exists():
             write_atomically(file, content)
-    return load_schema(file, schema.reading)
+    invented = load_schema(file, schema.reading)
+    views = {
+        name: replace(table, is_view=True)
+        for name, table in invented.tables.items()
+        if schema.tables[name].is_view
+    }
+    return replace(invented, tables=invented.tables | views) if views else invented
 
 
 def _declare_table(schema: Schema, table: Table) -> str:
@@ -79,7 +88,7 @@ def _declare_table(schema: Schema, table: Table) -> str:
         parts.append(f"PRIMARY KEY ({join(table.primary)})")
     parts += [
         f"FOREIGN KEY ({join(link.columns)}) REFERENCES {quote_name(link.parent)} ({join(link.targets)})"
-        for link in schema.links
+        for link in schema.links + schema.self_links
         if link.child == table.name
     ]
     return f"CREATE TABLE {quote_name(table.name)} ({', '.join(parts)})"
@@ -91,7 +100,7 @@ def _invent_keys(schema: Schema) -> dict[tuple[str, str], list[Cell]]:
     graph = nx.Graph()
     keys: dict[tuple[str, str], list[Cell]] = {}
     graph.add_nodes_from(name for name, column in columns.items() if column.kind == "key")
-    for link in schema.links:
+    for link in schema.links + schema.self_links:
         graph.add_edges_from(
             ((link.child, one), (link.parent, other))
             for one, other in zip(link.columns, link.targets, strict=True)
@@ -111,14 +120,24 @@ def _fill_column(
     rng = random.Random(f"{table.name}.{column.name}")
     if values := keys.get((table.name, column.name)):
         link = next(
-            (one for one in schema.links if one.child == table.name and column.name in one.columns), None
+            (
+                one
+                for one in schema.links + schema.self_links
+                if one.child == table.name and column.name in one.columns
+            ),
+            None,
         )
-        is_target = any(one.parent == table.name and column.name in one.targets for one in schema.links)
+        is_target = any(
+            one.parent == table.name and column.name in one.targets
+            for one in schema.links + schema.self_links
+        )
         # All columns of a link pick the same rows of its parent.
         return random.Random(link.to_sql()).choices(values, k=ROWS) if link and not is_target else values
     name = spell_name(column.name)
     cells = [_invent_cell(rng, column, name) for _ in range(ROWS)]
     is_unique = column.name in table.primary or re.search("name|title|mail|phone|address|description", name)
+    if schema.reading.asks_business and not is_unique and rng.random() < _P_OPTIONAL_COLUMN:
+        cells = [None if rng.random() < _P_MISSING_CELL else cell for cell in cells]
     return rng.choices(cells[:CATEGORIES], k=ROWS) if column.kind == "text" and not is_unique else cells
 
 

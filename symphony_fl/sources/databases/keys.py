@@ -9,11 +9,23 @@ import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
+from symphony_fl.data.names import list_names
 from symphony_fl.learning.executors.sql import Database
 from symphony_fl.learning.executors.sql_catalogue import Entry
+from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.learning.skills.sql.text2sql import GOLD_LIMITS
-from symphony_fl.sources.databases.names import make_singular, quote_cell, quote_name, spell_name
+from symphony_fl.sources.databases.names import (
+    TOPICS,
+    is_label_column,
+    list_forms,
+    make_singular,
+    quote_cell,
+    quote_name,
+    spell_name,
+    strip_affixes,
+)
+from symphony_fl.sources.databases.reading import Reading, parse_key
 from symphony_fl.sources.databases.tables import Column, Link, Table
 
 MAX_TABLES = 300  # since every column is compared with every table's key
@@ -24,13 +36,62 @@ _SUFFIX = re.compile(r" ?(id|key|code|\bno|\bnr|\bnum|number|\bref|\bfk|\bsku)$"
 _QUANTITY = re.compile(r"(num|number|no|n|total|count|max|min) ")
 
 
-def list_declared_links(tables: dict[str, Table], entries: dict[str, Entry]) -> Iterator[Link]:
-    """Yield the declared foreign keys between readable tables, except self-references and unresolvable ones."""
+def find_links(
+    database: Database,
+    tables: dict[str, Table],
+    entries: dict[str, Entry],
+    reading: Reading,
+    notes: list[str],
+) -> list[Link]:
+    """Return the user's, the declared and the inferred foreign keys, and add to the `notes`."""
+    columns = {name: [one.name for one in table.columns] for name, table in tables.items()}
+    given = {text: parse_key(text, columns) for text in reading.foreign_keys}
+    if unknown := [text for text, link in given.items() if not link]:
+        notes.append(
+            f"tasks.rows.foreign_keys with columns that this database lacks: {list_names(unknown, 5)}"
+        )
+    links = [link for link in given.values() if link]
+    overridden = {(link.child, link.columns) for link in links}
+
+    def add(new: Iterator[Link], origin: str = "") -> None:
+        added = [link for link in new if (link.child, link.columns) not in overridden]
+        if reading.is_full:  # a table never refers to a view
+            added = [link for link in added if tables[link.child].is_view or not tables[link.parent].is_view]
+        links.extend(added)
+        if added and origin:
+            notes.append(
+                f"Foreign keys inferred from {origin}: {list_names([one.to_sql() for one in added], 5)}"
+            )
+
+    add(list_declared_links(tables, entries, with_self_links=reading.is_full))
+    add(infer_links(tables, links), "names")
+    stored = {name: table for name, table in tables.items() if not table.is_view}
+    if reading.is_full and len(stored) < len(tables):  # so that no view takes the place of a table
+        add(infer_keys(database, stored, links), "values")
+    if reading.linking != "words":
+        add(infer_keys(database, tables, links), "values")
+    if reading.is_full and len(stored) <= MAX_TABLES:
+        add(_infer_by_nouns(database, stored, links), "similar names and values")
+    linked = {name for link in links for name in (link.child, link.parent)}
+    if len(stored) > 1 and (alone := [name for name in stored if name not in linked]):
+        notes.append(f"Not linked to another table (see tasks.rows.foreign_keys): {list_names(alone, 5)}")
+    return links
+
+
+def is_key_name(column: str) -> bool:
+    """Return whether a name ends as those of keys do."""
+    return bool(_SUFFIX.search(spell_name(column)))
+
+
+def list_declared_links(
+    tables: dict[str, Table], entries: dict[str, Entry], *, with_self_links: bool = False
+) -> Iterator[Link]:
+    """Yield the declared foreign keys whose tables and columns are readable."""
     spellings = {name.lower(): name for name in tables}
     for child in tables:
         for written, columns, targets in entries[child].foreign:
             parent = spellings.get(written.lower())
-            if parent is None or parent == child:
+            if parent is None or (parent == child and not with_self_links):
                 continue
             names = {one.name.lower(): one.name for one in tables[parent].columns}
             resolved = [
@@ -91,7 +152,7 @@ def infer_keys(database: Database, tables: dict[str, Table], links: Sequence[Lin
     ]
     keys.sort(key=rank, reverse=True)
     for column in columns:
-        values = [cell for cell in dict.fromkeys(column.cells) if cell not in (None, "")][:100]
+        values = _sample_values(column)
         is_telling = sum(any(map(str.isalpha, str(cell))) for cell in values) >= MIN_TEXTS
         name = spell_name(column.name)
         is_key = column in keys
@@ -108,14 +169,59 @@ def infer_keys(database: Database, tables: dict[str, Table], links: Sequence[Lin
                 and rank(column) > rank(key)
                 and (rank(column)[0] or not _names_table(column, key.table))
             )
-            if is_other and (key in named or frozenset((key.table, column.table)) not in linked):
-                target = quote_name(key.name)
-                listed = ", ".join(map(quote_cell, values))
-                sql = f"SELECT count(DISTINCT {target}) FROM {quote_name(key.table)} WHERE {target} IN ({listed})"
-                with suppress(SqlError):
-                    if int(database.query(sql, GOLD_LIMITS)[0][0] or 0) >= MIN_INCLUDED * len(values):
-                        yield Link(column.table, (column.name,), key.table, (key.name,))
-                        break
+            is_new = key in named or frozenset((key.table, column.table)) not in linked
+            if is_other and is_new and _is_included(database, column, key):
+                yield Link(column.table, (column.name,), key.table, (key.name,))
+                break
+
+
+def _infer_by_nouns(database: Database, tables: dict[str, Table], links: Sequence[Link]) -> Iterator[Link]:
+    """Yield links by irregular plurals (`person_id`, `people`), synonyms (`user_id`, `customers`) and shared names.
+
+    Synonyms and shared names count only between tables without another link.
+    """
+    taken = {(link.child, name) for link in links for name in link.columns}
+    linked = {frozenset((link.child, link.parent)) for link in links}
+    nouns = {table: list_forms(words) for table, words in strip_affixes(tables).items()}
+    keys = list(filter(None, map(_find_key, tables.values())))
+    for column in (one for table in tables.values() for one in table.columns):
+        if (column.table, column.name) in taken or not _sample_values(column):
+            continue
+        others = [key for key in keys if key.table != column.table]
+        unlinked = [key for key in others if frozenset((key.table, column.table)) not in linked]
+        stem = _SUFFIX.sub("", spell_name(column.name))
+        targets = []
+        if is_key_name(column.name) and stem not in nouns[column.table]:
+            targets = [key for key in others if {stem, stem.rpartition(" ")[2]} & nouns[key.table]]
+            if not targets and column not in keys and stem in TOPICS["@"].split():
+                targets = [key for key in unlinked if nouns[key.table] & set(TOPICS["@"].split())]
+        elif column.kind == "text" and column not in keys and not is_label_column(column.table, column.name):
+            targets = [key for key in unlinked if key.name == column.name]
+        if len(targets) == 1 and _is_included(database, column, targets[0]):
+            yield Link(column.table, (column.name,), targets[0].table, (targets[0].name,))
+
+
+def _find_key(table: Table) -> Column | None:
+    """Return a table's primary key if that is one column, or without one its first column if that is unique."""
+    if table.primary:
+        return table.find_column(table.primary[0]) if len(table.primary) == 1 else None
+    first = table.columns[0]
+    return first if len(set(first.cells)) == len(first.cells) else None
+
+
+def _sample_values(column: Column) -> list[Cell]:
+    return [cell for cell in dict.fromkeys(column.cells) if cell not in (None, "")][:100]
+
+
+def _is_included(database: Database, column: Column, key: Column) -> bool:
+    """Return whether nearly all sampled values of a column occur in another."""
+    values = _sample_values(column)
+    target = quote_name(key.name)
+    listed = ", ".join(map(quote_cell, values))
+    sql = f"SELECT count(DISTINCT {target}) FROM {quote_name(key.table)} WHERE {target} IN ({listed})"
+    with suppress(SqlError):
+        return int(database.query(sql, GOLD_LIMITS)[0][0] or 0) >= MIN_INCLUDED * len(values)
+    return False
 
 
 def _names_table(column: Column, table: str) -> bool:

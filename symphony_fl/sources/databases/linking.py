@@ -10,6 +10,9 @@ question points to, those that join them, and their neighbours.
 
 Under `grammar=composed`, a join condition is shown only where there is a choice of keys.
 
+Under `linking=full`, a large schema shows a view only if the question names it. Each text that the question names is
+shown, and so are the keys of a table to itself.
+
 A single table, and any schema under `linking=words`, is cut to `MAX_COLUMNS`. Trained adapters depend on that form.
 """
 
@@ -20,15 +23,17 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from functools import lru_cache
-from itertools import pairwise
+from itertools import pairwise, zip_longest
 
 import networkx as nx
 
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.sources.databases.names import (
+    TOPICS,
     Words,
     is_label_column,
+    list_forms,
     make_singular,
     quote_cell,
     quote_name,
@@ -44,6 +49,7 @@ from symphony_fl.sources.databases.schema import (
     Table,
     is_nameable,
 )
+from symphony_fl.sources.databases.snapshots import read_manifest, read_server_values
 
 WHOLE_COLUMNS = 64
 LINKED_TABLES = 8  # that are chosen from a larger schema
@@ -59,14 +65,6 @@ _FUNCTION_WORDS = frozenset(
     "a all an and any are as at by did do does for from had has have how i in is it list many me name no not of on "
     "or s show than that the there to total was were what when where which who with".split()
 )
-_TOPICS = {  # words by which a question can mean a name that it does not hold
-    "$": "spend spending spent spender revenue sale sold sell selling paid pay payment earn earning income profit "
-    "price cost amount expensive cheap cheapest buy bought purchase order invoice fee salary",
-    "@": "customer client buyer shopper user",
-    "&": "employee staff worker",
-    "#": "product item goods article",
-    "^": "where live located location address city country",
-}
 
 
 def find_values(schema: Schema, tables: Iterable[Table], question: str) -> dict[Column, list[Cell]]:
@@ -85,6 +83,10 @@ def find_values(schema: Schema, tables: Iterable[Table], question: str) -> dict[
         if any(first <= start and end <= last and last - first > end - start for first, last in spans):
             continue
         is_common = end - start == 1 and words[start] in _FUNCTION_WORDS
+        is_text = any(map(str.isalpha, "".join(words[start:end])))
+        if schema.reading.is_full and is_text:
+            matches = sorted(matches, key=lambda match: _rank_holder(schema, match[0], stems))
+            matches = matches[:_MAX_COLUMNS_PER_VALUE]
         needs_name = is_common or len(matches) > _MAX_COLUMNS_PER_VALUE
         for column, spellings in matches:
             if (cell := _choose_spelling(spellings, question)) is None:
@@ -93,6 +95,19 @@ def find_values(schema: Schema, tables: Iterable[Table], question: str) -> dict[
             if cell not in values.get(column, ()) and (is_named or not (needs_name or column.kind == "key")):
                 values[column].append(cell)
     return dict(values)
+
+
+def _rank_holder(schema: Schema, column: Column, stems: frozenset[str]) -> tuple[bool, float]:
+    """Return a sort key among columns with the same value: tables before views, then by the question's words."""
+    relevance = _score_name(column.table, stems) + _score_name(column.name, stems)
+    return schema.tables[column.table].is_view, -relevance
+
+
+def list_spellings(schema: Schema, column: Column, text: str) -> list[str]:
+    """Return the column's indexed cells that equal a text apart from case and padding."""
+    matches = dict(_index_values(schema, column.table).get(split_words(text), ()))
+    cells = map(str, matches.get(column, ()))
+    return [cell for cell in cells if cell.strip().casefold() == text.strip().casefold()]
 
 
 def describe_tables(
@@ -109,22 +124,27 @@ def describe_tables(
     """
     tables = [schema.tables[name] for name in scope or schema.tables]
     stems = _stem_words(split_words(question))
-    is_auto = schema.reading.linking == "auto"
+    is_auto = schema.reading.linking != "words"
+    is_full = schema.reading.is_full
     width = sum(len(table.columns) for table in tables)
-    if is_auto and width > WHOLE_COLUMNS and not scope:
-        tables = _link_tables(schema, question, required)
+    if is_full and width > WHOLE_COLUMNS and not scope:
+        tables = _link_fully(schema, question, required)
+    elif is_auto and width > WHOLE_COLUMNS and not scope:
+        tables = _link_tables(schema, schema.graph, question, required)
     elif not is_auto and width > MAX_COLUMNS:
         tables = _choose_tables(schema, tables, question, stems, required)
     budget = WHOLE_COLUMNS if is_auto and len(tables) > 1 else MAX_COLUMNS
     values = find_values(schema, tables, question)
     names = {table.name for table in tables}
-    links = [link for link in schema.links if {link.child, link.parent} <= names]
+    links = [link for link in schema.links + schema.self_links if {link.child, link.parent} <= names]
     keys = {(link.child, name) for link in links for name in link.columns}
     keys |= {(link.parent, name) for link in links for name in link.targets}
 
     def rank(column: Column) -> tuple[bool, float, int]:
         """Return a sort key: required and join columns first, then by relevance, then by position in the table."""
         is_needed = column in required or (column.table, column.name) in keys
+        if is_full and column.kind == "text" and column in values:
+            is_needed = True
         score = _score_name(column.name, stems) + (column in values)
         if budget > MAX_COLUMNS:
             score += bool(list_terms(column.name) & list_terms(question)) / 2
@@ -136,11 +156,11 @@ def describe_tables(
         f"{quote_name(table.name)}({', '.join(quote_name(column.name) for column in table.columns if column in shown)})"
         for table in tables
     ]
+    values = {column: cells for column, cells in values.items() if column in shown}
     matches = []
-    for column, cells in values.items():
-        if column in shown:
-            qualifier = f"{quote_name(column.table)}." if len(tables) > 1 else ""
-            matches += [f"{qualifier}{quote_name(column.name)} = {quote_cell(cell)}" for cell in cells[:2]]
+    for column, cell in _order_values(values, is_full):
+        qualifier = f"{quote_name(column.table)}." if len(tables) > 1 else ""
+        matches.append(f"{qualifier}{quote_name(column.name)} = {quote_cell(cell)}")
     if schema.reading.composes:  # the resolver derives a join unless there is a choice
         pairs = Counter(frozenset((link.child, link.parent)) for link in links)
         links = [
@@ -152,14 +172,74 @@ def describe_tables(
     return f"{listed}\nValues: {', '.join(matches[:MAX_VALUES])}" if matches else listed
 
 
-def _link_tables(schema: Schema, question: str, required: Collection[Column]) -> list[Table]:
+def _order_values(values: dict[Column, list[Cell]], is_full: bool) -> list[tuple[Column, Cell]]:
+    """Return the cells to show. With `is_full`, each value occurs once before any occurs twice."""
+    if not is_full:
+        return [(column, cell) for column, cells in values.items() for cell in cells[:2]]
+    holders = defaultdict(list)
+    for column, cells in values.items():
+        for cell in cells:
+            holders[cell].append((column, cell))
+    return [pair for turn in zip_longest(*holders.values()) for pair in turn if pair]
+
+
+def _link_fully(schema: Schema, question: str, required: Collection[Column]) -> list[Table]:
+    """Choose among the tables and the views that a question names, and add a table for each text that is left."""
+    words = split_words(question)[:MAX_QUESTION_WORDS]
+    expanded = " ".join([question, *(form for word in words for form in _list_irregular(schema, word))])
+    tables = _drop_views(schema, expanded, required)
+    if sum(len(table.columns) for table in tables) > WHOLE_COLUMNS:
+        graph = schema.graph.copy()
+        graph.remove_nodes_from(schema.tables.keys() - {table.name for table in tables})
+        tables = _link_tables(schema, graph, expanded, required)
+    names = {table.name for table in tables}
+    shown = {cell for cells in find_values(schema, tables, question).values() for cell in cells}
+    reachable = {other for name in names for other in schema.groups[name]}
+    others = [table for table in schema.tables.values() if table.name in reachable or table.is_view]
+    for column, cells in find_values(schema, others, question).items():
+        if column.kind == "text" and not shown.issuperset(cells):
+            names.add(column.table)
+            shown.update(cells)
+    return [table for table in schema.tables.values() if table.name in names]
+
+
+@lru_cache(maxsize=4096)
+def _list_irregular(schema: Schema, word: str) -> list[str]:
+    """Return the other forms of a word that occur in the names of tables, such as `people` for `person`."""
+    used = {part for name in schema.tables for part in spell_name(name).split()}
+    return sorted(form for form in list_forms(word) & used if list_terms(form) != list_terms(word))
+
+
+def _drop_views(schema: Schema, question: str, required: Collection[Column]) -> list[Table]:
+    """Return the tables, and the views with a whole name in the question that has a word which no table has."""
+    asked = list_terms(question, has_topics=False)
+
+    def list_named(table: Table) -> list[frozenset[str]]:
+        return [
+            list_terms(name, has_topics=False) for name in (table.name, *(one.name for one in table.columns))
+        ]
+
+    stored = [table for table in schema.tables.values() if not table.is_view]
+    if not stored:
+        return list(schema.tables.values())
+    covered = {term for table in stored for terms in list_named(table) for term in terms}
+    needed = {table.name for table in stored} | {column.table for column in required}
+    return [
+        table
+        for table in schema.tables.values()
+        if table.name in needed or any(terms <= asked and terms - covered for terms in list_named(table))
+    ]
+
+
+def _link_tables(schema: Schema, graph: nx.Graph, question: str, required: Collection[Column]) -> list[Table]:
     """Choose about `LINKED_TABLES` tables with their joins, each by the terms that it adds and its distance."""
     chosen = list(dict.fromkeys(column.table for column in required))
     names = list(schema.groups[chosen[0]] if chosen else schema.tables)
+    names = [name for name in names if name in graph]
     evidence = {name: _weigh_terms(schema, schema.tables[name], question) for name in (*names, *chosen)}
     counts = Counter(term for weights in evidence.values() for term in weights)
     while len(chosen) < LINKED_TABLES:
-        paths = nx.multi_source_dijkstra_path(schema.graph, chosen) if chosen else {}
+        paths = nx.multi_source_dijkstra_path(graph, chosen) if chosen else {}
         covered = {
             term: max((evidence[name].get(term, 0.0) for name in chosen), default=0.0) for term in counts
         }
@@ -171,7 +251,7 @@ def _link_tables(schema: Schema, question: str, required: Collection[Column]) ->
                 for term, gain in gains.items()
             )
             if name in paths:
-                bridges = sum(other in chosen for other in schema.graph[name])
+                bridges = sum(other in chosen for other in graph[name])
                 scores[name] = (score + 0.05 + 0.1 * bridges) / (len(paths[name]) - 1) ** 0.5
             elif not chosen or max(gains.values(), default=0.0) > (0.0 if schema.links else 1.0):
                 scores[name] = score
@@ -203,7 +283,7 @@ def list_terms(text: str, *, has_topics: bool = True) -> frozenset[str]:
         _FUNCTION_WORDS - {"name", "total"}
     )
     topics = [
-        topic for topic, related in _TOPICS.items() if has_topics and not words.isdisjoint(related.split())
+        topic for topic, related in TOPICS.items() if has_topics and not words.isdisjoint(related.split())
     ]
     return frozenset([*topics, *(re.sub(r"(?<=...)(ing|ed|e)$", "", word)[:5] for word in words)])
 
@@ -285,10 +365,13 @@ def _index_values(schema: Schema, name: str) -> dict[Words, list[tuple[Column, l
     """Map the words of each short cell of the table `name` to the columns that hold it, with its spellings there."""
     index: dict[Words, list[tuple[Column, list[Cell]]]] = defaultdict(list)
     table = schema.tables[name]
+    remote = read_server_values(schema.file, name) if schema.is_server and schema.reading.is_full else {}
     for column in table.columns:
         cells = [] if column.kind == "flag" or column.has_times else list(column.cells)
         if table.size > len(cells) and column.kind == "text":
             cells += _read_distinct(schema, column)
+        if column.kind in ("text", "other"):
+            cells += remote.get(column.name, [])
         spellings: dict[Words, list[Cell]] = defaultdict(list)
         for cell in filter(is_nameable, dict.fromkeys(cells)):
             spellings[split_words(spell_cell(cell))].append(cell)
@@ -299,7 +382,10 @@ def _index_values(schema: Schema, name: str) -> dict[Words, list[tuple[Column, l
 
 def _read_distinct(schema: Schema, column: Column) -> list[Cell]:
     """Return up to `INDEXED_VALUES` distinct short cells from a column's leading rows; none if the query fails."""
-    leading = f"SELECT {quote_name(column.name)} AS cell FROM {quote_name(column.table)} LIMIT {INDEXED_ROWS}"
+    source = quote_name(column.table)
+    if schema.file != schema.source and read_manifest(schema.file):
+        source += " NOT INDEXED"  # a copy's own indexes must not change which cells lead
+    leading = f"SELECT {quote_name(column.name)} AS cell FROM {source} LIMIT {INDEXED_ROWS}"
     query = f"SELECT DISTINCT cell FROM ({leading}) WHERE length(cell) <= {MAX_VALUE_CHARS} LIMIT {INDEXED_VALUES}"
     with schema.open() as database, suppress(SqlError):  # a cell beyond the sandbox's limit
         return [cell for (cell,) in database.query(query, READ_LIMITS)]

@@ -9,12 +9,28 @@ from typing import Any, NamedTuple
 from sqlglot import exp
 
 from symphony_fl.learning.executors.sql import parse
-from symphony_fl.sources.databases.grammar.wording import NUMBERS, find_entry, load_phrases
+from symphony_fl.sources.databases.grammar.wording import MONTHS, NUMBERS, find_entry, load_phrases
 from symphony_fl.sources.databases.linking import MAX_VALUES, find_values, list_terms
 from symphony_fl.sources.databases.names import contains_words, spell_name, split_words
 from symphony_fl.sources.databases.resolver import Resolved
 from symphony_fl.sources.databases.schema import Column, Schema, Table
+from symphony_fl.sources.databases.syntax import convert_quoted_texts
 
+# In log-odds; near the weights of a log-linear fit on four databases of Spider.
+PENALTIES = {
+    "missing name": 1.2,
+    "added name": 1.0,
+    "missing value": 2.2,
+    "added value": 1.2,
+    "missing operation": 2.0,
+    "added operation": 0.5,
+    "added table": 1.0,
+    "unnamed groups": 1.5,
+    "repetition": 1.0,
+    "guess": 1.0,
+    "empty": 1.2,
+    "repair": 0.4,
+}
 _HIGH = "most|max|maximum|(high|larg|great|bigg|long|heavi|tall)est"
 _LOW = "least|min|minimum|(low|small|few|short|light|cheap)est"
 _MORE = (
@@ -109,10 +125,12 @@ class Question:
     """The words of a question, and the names and cells of `tables` that it mentions."""
 
     def __init__(self, schema: Schema, tables: list[Table], text: str) -> None:
+        self.schema = schema
         self.words = split_words(text)
         self.terms = list_terms(text, has_topics=False)
         self.text = re.sub(r"\bat (least|most)\b", r"at_\1", " ".join(self.words))
         self.words += tuple(str(NUMBERS.index(word)) for word in self.words if word in NUMBERS)
+        months = [f"{number:02}" for number, name in enumerate(MONTHS, start=1) if name in self.words]
         self.cells = [
             (column, cell)
             for column, cells in find_values(schema, tables, text).items()
@@ -122,6 +140,7 @@ class Question:
         self.tables = [one.name for one in tables if list_terms(one.name, has_topics=False) <= self.terms]
         self.values = {split_words(cell) for _, cell in self.cells}
         self.values |= {(word,) for word in self.words if word[0].isdigit() and word != "1"}
+        self.words += tuple(months)
         columns = [column for table in tables for column in table.columns]
         names = [list_terms(name, has_topics=False) for one in columns for name in (one.table, one.name)]
         self.named = {term for terms in names if 2 * len(terms & self.terms) >= len(terms) for term in terms}
@@ -133,7 +152,7 @@ class Question:
 
     def count_mismatches(self, query: Resolved) -> Counter[str]:
         """Count the names, values and operations that a query misses or adds. Raises SqlError if it is malformed."""
-        tree = parse(query.sql)
+        tree = convert_quoted_texts(self.schema, parse(query.outline or query.sql))
         for join in tree.find_all(exp.Join):
             join.set("on", None)
         used = " ".join(node.name for node in tree.find_all(exp.Identifier, exp.Literal))
@@ -181,6 +200,11 @@ class Question:
         )
 
 
+def sum_penalties(signs: Counter[str]) -> float:
+    """Return the total penalty for some signs of a mistake."""
+    return sum(PENALTIES[sign] * count for sign, count in signs.items())
+
+
 def _has_cue(pattern: str, text: str) -> bool:
     return bool(pattern and re.search(rf"\b({pattern})\b", text))
 
@@ -191,8 +215,10 @@ def _is_value(literal: Any) -> bool:
 
 
 def _is_implied(column: Any) -> bool:
-    """Return whether a question need not name a column: one that groups, or is equated with a text or a key."""
+    """Return whether a question need not name a column: one that groups, is a factor or a period, or equals a text."""
     parent = column.parent
-    return isinstance(parent, exp.Group) or (
-        isinstance(parent, exp.EQ | exp.NEQ) and not parent.expression.is_number
+    return (
+        isinstance(parent, exp.Group | exp.Mul)
+        or bool(column.find_ancestor(exp.TimeToStr))
+        or (isinstance(parent, exp.EQ | exp.NEQ) and not parent.expression.is_number)
     )

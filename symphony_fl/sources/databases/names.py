@@ -5,8 +5,12 @@ from __future__ import annotations
 import re
 import sqlite3
 import unicodedata
+from collections.abc import Collection
 from contextlib import closing
 from functools import lru_cache
+from os.path import commonprefix
+
+import inflection
 
 from symphony_fl.learning.executors.sql_functions import Cell
 
@@ -18,6 +22,15 @@ _THOUSANDS = re.compile(r"(?<=\d),(?=\d{3}(?!\d))")
 _IDEOGRAPHS = "\u3040-\u30ff\u3400-\u9fff"  # written without spaces, so each is a word
 _WORD = re.compile(rf"\d+(?:\.\d+)?(?![^\W_])|[{_IDEOGRAPHS}]|[^\W_{_IDEOGRAPHS}]+")
 _CACHED = 65536
+_CODE_NAME = re.compile(r"code|zip|phone|version|\b(fax|isbn|ean|sku|ssn)\b|\b(id|number|no|name)$")
+TOPICS = {  # words by which a question can mean a name that it does not hold
+    "$": "spend spending spent spender revenue sale sold sell selling paid pay payment earn earning income profit "
+    "price cost amount expensive cheap cheapest buy bought purchase order invoice fee salary",
+    "@": "customer client buyer shopper user",
+    "&": "employee staff worker",
+    "#": "product item goods article",
+    "^": "where live located location address city country",
+}
 
 
 def split_words(text: str) -> tuple[str, ...]:
@@ -47,6 +60,28 @@ def make_singular(noun: str) -> str:
     return (
         noun[:-1] if noun.endswith("s") and not noun.endswith(("ss", "us", "is")) and len(noun) > 3 else noun
     )
+
+
+@lru_cache(maxsize=_CACHED)
+def list_forms(noun: str) -> frozenset[str]:
+    """Return a noun with its possible singulars and plurals, irregular ones included. Some are not words."""
+    regular = {make_singular(noun), make_plural(noun), re.sub("(?<=us)es$", "", noun)}
+    return frozenset({noun, inflection.singularize(noun), inflection.pluralize(noun)} | regular)
+
+
+def strip_affixes(tables: Collection[str]) -> dict[str, str]:
+    """Return each table's name as words, without those at the start or the end of all, as in dbt's `raw_orders`."""
+    names = [spell_name(table).split() for table in tables]
+    start = len(commonprefix([words[:-1] for words in names]))
+    end = len(commonprefix([words[:start:-1] for words in names]))
+    return {
+        table: " ".join(words[start : len(words) - end]) for table, words in zip(tables, names, strict=True)
+    }
+
+
+def is_code_column(column: str) -> bool:
+    """Return whether a name such as `zip` or `clause_id` says that its digits are not quantities."""
+    return bool(_CODE_NAME.search(spell_name(column)))
 
 
 def is_label_column(table: str, column: str) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sqlite3
+from collections import defaultdict
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from decimal import Decimal
@@ -18,11 +19,16 @@ from symphony_fl.errors import get_first_line
 from symphony_fl.learning.executors.sql_catalogue import quote
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.executors.sql_guard import Row, SqlError, SqlLimits, fetch_rows
-from symphony_fl.sources.databases.reading import Reading
+from symphony_fl.sources.databases.reading import Reading, parse_key
 
 SNAPSHOT_ROWS = 5000  # of a table, besides those that other sampled rows refer to
 SNAPSHOT_CHARS = 10_000  # a longer cell is copied as NULL
 SNAPSHOT_SECONDS = 60.0  # per table
+LISTED_VALUES = 20_000  # most frequent texts of a sampled table's column that a prompt can show
+LISTED_CHARS = 60
+LISTING_SECONDS = 10.0  # per column
+NATIVE_TYPES = ("enum", "interval", "citext", "inet", "cidr")  # text in the copy, but compared otherwise
+_TEXT_TYPES = ("text", "varchar", "bpchar", "citext", "enum")
 _TYPES = {  # SQLite's type, and the expression that gives a value as SQLite would hold it
     **dict.fromkeys(("int2", "int4", "int8"), ("INTEGER", "{}")),
     **dict.fromkeys(("float8", "numeric"), ("REAL", "{}")),
@@ -32,7 +38,8 @@ _TYPES = {  # SQLite's type, and the expression that gives a value as SQLite wou
     "bool": ("INTEGER", "CAST({} AS int)"),
 }
 _COLUMNS = """
-SELECT relname, nspname, attname, coalesce(base.typname, own.typname)
+SELECT relname, nspname, attname, relkind IN ('v', 'm'),
+CASE coalesce(base.typtype, own.typtype) WHEN 'e' THEN 'enum' ELSE coalesce(base.typname, own.typname) END
 FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace JOIN pg_attribute ON attrelid = c.oid
 JOIN pg_type own ON own.oid = atttypid LEFT JOIN pg_type base ON base.oid = own.typbasetype
 WHERE relkind IN ('r', 'p', 'v', 'm') AND NOT relispartition AND attnum > 0 AND nspname = ANY(current_schemas(false))
@@ -44,6 +51,13 @@ _KEYS = f"""
 SELECT c.relname, {_NAMES.format("conrelid", "conkey")}, p.relname, {_NAMES.format("confrelid", "confkey")}
 FROM pg_constraint k JOIN pg_class c ON c.oid = conrelid LEFT JOIN pg_class p ON p.oid = confrelid
 WHERE pg_table_is_visible(c.oid) AND (contype = 'p' OR pg_table_is_visible(p.oid)) ORDER BY k.oid"""
+_OMITTED = """
+SELECT nspname || '.' || relname, CASE WHEN nspname <> ALL(current_schemas(false)) THEN 'not on the search path'
+WHEN NOT pg_table_is_visible(c.oid) THEN 'an earlier schema has the same name'
+WHEN relkind = 'f' THEN 'foreign tables; create a view of each'
+WHEN NOT has_any_column_privilege(c.oid, 'SELECT') THEN 'the role needs GRANT SELECT' END
+FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relkind IN ('r', 'p', 'v', 'm', 'f')
+AND NOT relispartition AND nspname !~ '^(pg_|information_schema$)' ORDER BY 1"""
 _OTHER_SCHEMAS = """
 SELECT DISTINCT table_schema FROM information_schema.tables
 WHERE table_schema <> ALL(current_schemas(true)) AND table_schema <> 'information_schema' ORDER BY 1"""
@@ -54,6 +68,7 @@ def _connect(url: str, seconds: float) -> Iterator[Any]:
     """Yield a read-only transaction that is never committed, with a timeout per statement. Raises DataError."""
     try:
         import psycopg
+        from psycopg.types.string import TextLoader
     except ImportError:
         raise DataError(
             f"{url}: needs the PostgreSQL driver; install it with: pip install 'psycopg[binary]'"
@@ -64,6 +79,7 @@ def _connect(url: str, seconds: float) -> Iterator[Any]:
     options |= {"client_encoding": "utf8", "connect_timeout": None if "connect_timeout=" in url else 10}
     try:
         with closing(psycopg.connect(f"postgresql://{url.partition('://')[2]}", **options)) as connection:
+            connection.adapters.register_loader("interval", TextLoader)  # a timedelta has no months
             connection.read_only = True
             connection.isolation_level = psycopg.IsolationLevel.REPEATABLE_READ
             connection.execute(
@@ -95,49 +111,117 @@ def query_server(url: str, sql: str, limits: SqlLimits) -> list[Row]:
 def copy_server(url: str, target: sqlite3.Connection, reading: Reading) -> dict[str, Any]:
     """Copy the keys and a sample of the tables on the search path, and return the manifest. Raises DataError.
 
-    The manifest's `tables` hold each table's qualified `name`, and the type and expression of its `columns`.
+    The manifest's `tables` are those of `read_tables`, and its `values` the texts of sampled tables by column.
     """
-    tables: dict[str, dict[str, Any]] = {}
+    notes = [f"Training reads a sample of {SNAPSHOT_ROWS:,} rows per table; answers run on the server"]
+    values = {}
     with _connect(url, SNAPSHOT_SECONDS) as connection:
-        for table, space, column, kind in connection.execute(_COLUMNS):
-            declared, form = _TYPES.get(kind, ("TEXT", "CAST({} AS text)"))
-            is_hidden = reading.excludes(table, column) or reading.is_secret(table, column)
-            entry = tables.setdefault(table, {"name": f"{quote(space)}.{quote(table)}", "columns": {}})
-            entry["columns"][column] = declared, "NULL" if is_hidden else form.format(quote(column))
-        notes = [f"Training reads a sample of {SNAPSHOT_ROWS:,} rows per table; answers run on the server"]
-        if others := [name for (name,) in connection.execute(_OTHER_SCHEMAS)]:
-            notes.append(
-                f"Other schemas need ?options=-csearch_path%3DNAME in the URL: {list_names(others, 5)}"
-            )
-        readable = {(table, column) for table in tables for column in tables[table]["columns"]}
-        keys = [
-            (child, owns, parent, targets)
-            for child, owns, parent, targets in connection.execute(_KEYS)
-            if {*((child, one) for one in owns), *((parent, one) for one in targets)} <= readable
-        ]
+        tables = _describe_tables(connection, reading)
+        notes += _list_omitted(connection)
+        keys = _read_keys(connection, tables, reading)
         graph = nx.DiGraph((parent, child) for child, _, parent, _ in keys if parent)
         for table, entry in tables.items():
             graph.add_node(table)
-            parts = [f"{quote(column)} {declared}" for column, (declared, _) in entry["columns"].items()]
-            for _, owns, parent, targets in (key for key in keys if key[0] == table):
-                reference = (
-                    f" REFERENCES {quote(parent)} ({', '.join(map(quote, targets))})" if parent else ""
-                )
-                parts.append(
-                    f"{'FOREIGN' if parent else 'PRIMARY'} KEY ({', '.join(map(quote, owns))}){reference}"
-                )
-            target.execute(f"CREATE TABLE {quote(table)} ({', '.join(parts)})")
-        for table in (
-            one for one in nx.dfs_postorder_nodes(graph) if not reading.excludes(one, "")
-        ):  # children first
-            try:
-                with connection.transaction():
+            target.execute(_declare_table(table, entry, keys))
+        for table in nx.dfs_postorder_nodes(graph):  # children first
+            if not reading.excludes(table, ""):
+                with _warn_of_failure(connection, notes, f"no rows of {table!r} were copied"):
                     _copy_rows(connection, target, table, tables[table], keys)
-            except connection.Error as error:
-                if connection.broken:
-                    raise
-                notes.append(f"warning: no rows of {table!r} were copied: {get_first_line(error)}")
-    return {"tables": tables, "notes": notes}
+        connection.execute(f"SET LOCAL statement_timeout = {round(1000 * LISTING_SECONDS)}")
+        for table, entry in tables.items():
+            (size,) = target.execute(f"SELECT count(*) FROM {quote(table)}").fetchone()
+            if size >= SNAPSHOT_ROWS:
+                values[table] = _list_values(connection, entry, notes)
+    views = [table for table, entry in tables.items() if entry["is_view"]]
+    return {"tables": tables, "views": views, "values": values, "notes": notes}
+
+
+def read_tables(url: str, reading: Reading) -> dict[str, Any]:
+    """Return each table's qualified `name`, the server's `types`, and its `columns` as in `_TYPES`."""
+    with _connect(url, SNAPSHOT_SECONDS) as connection:
+        return _describe_tables(connection, reading)
+
+
+def _describe_tables(connection: Any, reading: Reading) -> dict[str, Any]:
+    tables: dict[str, Any] = {}
+    for table, space, column, is_view, kind in connection.execute(_COLUMNS):
+        declared, form = _TYPES.get(kind, ("TEXT", "CAST({} AS text)"))
+        if reading.excludes(table, column) or reading.is_secret(table, column):
+            form = "NULL"
+        name = f"{quote(space)}.{quote(table)}"
+        entry = tables.setdefault(table, {"name": name, "is_view": is_view, "columns": {}, "types": {}})
+        entry["columns"][column] = declared, form.format(quote(column))
+        entry["types"][column] = kind
+    return tables
+
+
+def _list_omitted(connection: Any) -> Iterator[str]:
+    """Yield notes on the tables that are not copied, by reason."""
+    omitted = defaultdict(list)
+    for name, reason in connection.execute(_OMITTED):
+        if reason:
+            omitted[reason].append(name)
+    for reason, names in omitted.items():
+        yield f"Left out ({reason}): {list_names(names, 10)}"
+    if others := [name for (name,) in connection.execute(_OTHER_SCHEMAS)]:
+        yield f"Other schemas need ?options=-csearch_path%3DNAME in the URL: {list_names(others, 5)}"
+
+
+def _read_keys(connection: Any, tables: dict[str, Any], reading: Reading) -> list[Any]:
+    """Return the server's and the user's keys as child, columns, parent and targets. A primary key has no parent."""
+    columns = {table: entry["columns"] for table, entry in tables.items()}
+    readable = {(table, column) for table in columns for column in columns[table]}
+    keys = [
+        (child, owns, parent, targets)
+        for child, owns, parent, targets in connection.execute(_KEYS)
+        if {*((child, one) for one in owns), *((parent, one) for one in targets)} <= readable
+    ]
+    for text in reading.foreign_keys:
+        if link := parse_key(text, columns):
+            keys.append((link.child, link.columns, link.parent, link.targets))
+    return keys
+
+
+def _declare_table(table: str, entry: dict[str, Any], keys: list[Any]) -> str:
+    parts = []
+    for column, (declared, _) in entry["columns"].items():
+        collation = " COLLATE NOCASE" if entry["types"][column] == "citext" else ""
+        parts.append(f"{quote(column)} {declared}{collation}")
+    for child, owns, parent, targets in keys:
+        names = ", ".join(map(quote, owns))
+        if child == table and parent:
+            parts.append(
+                f"FOREIGN KEY ({names}) REFERENCES {quote(parent)} ({', '.join(map(quote, targets))})"
+            )
+        elif child == table:
+            parts.append(f"PRIMARY KEY ({names})")
+    return f"CREATE TABLE {quote(table)} ({', '.join(parts)})"
+
+
+@contextmanager
+def _warn_of_failure(connection: Any, notes: list[str], consequence: str) -> Iterator[None]:
+    """Turn a failed statement into a note, unless the connection is lost."""
+    try:
+        with connection.transaction():
+            yield
+    except connection.Error as error:
+        if connection.broken:
+            raise
+        notes.append(f"warning: {consequence}: {get_first_line(error)}")
+
+
+def _list_values(connection: Any, entry: dict[str, Any], notes: list[str]) -> dict[str, list[str]]:
+    """Return the most frequent short texts of each visible column, from the whole table."""
+    values = {}
+    with _warn_of_failure(connection, notes, f"prompts may lack values of {entry['name']}"):
+        for column, (_, sql) in entry["columns"].items():
+            if entry["types"][column] in _TEXT_TYPES and sql != "NULL":
+                rows = connection.execute(
+                    f"SELECT {sql} FROM {entry['name']} WHERE length({sql}) <= {LISTED_CHARS} "
+                    f"GROUP BY 1 ORDER BY count(*) DESC, 1 LIMIT {LISTED_VALUES}"
+                )
+                values[column] = [text for (text,) in rows]
+    return values
 
 
 def _copy_rows(

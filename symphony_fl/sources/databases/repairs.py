@@ -10,11 +10,12 @@ from sqlglot import exp
 from symphony_fl.learning.executors.sql import parse
 from symphony_fl.sources.databases.mismatches import Question
 from symphony_fl.sources.databases.names import contains_words, quote_cell, quote_name, split_words
+from symphony_fl.sources.databases.syntax import convert_quoted_texts, write_short
 
 
 def list_repairs(question: Question, query: str) -> list[str]:
     """Return the corrections of a query in the short form; none of a nested one. Raises SqlError if it is malformed."""
-    tree = parse(query)
+    tree = convert_quoted_texts(question.schema, parse(query))
     if (
         len(list(tree.find_all(exp.Select))) != 1
         or not isinstance(tree, exp.Select)
@@ -27,7 +28,7 @@ def list_repairs(question: Question, query: str) -> list[str]:
         trees.append(tree.select(*groups, *tree.selects, append=False))
     if question.has_cue("distinct|different|unique") and not tree.find(exp.AggFunc):
         trees.append(tree.distinct())
-    return [one.sql("sqlite") for one in trees]
+    return list(map(write_short, trees))
 
 
 def _add_values(question: Question, tree: Any) -> Iterator[Any]:

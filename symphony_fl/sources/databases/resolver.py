@@ -12,21 +12,33 @@ unlearn. An unknown name becomes the most similar one of the schema, and counts 
 from __future__ import annotations
 
 import logging
+from collections.abc import Callable
 from difflib import SequenceMatcher
 from functools import lru_cache
-from itertools import combinations, pairwise
 from typing import Any, NamedTuple
 
 import networkx as nx
 from sqlglot import exp, parse_one
 from sqlglot.errors import SqlglotError
 
-from symphony_fl.sources.databases.linking import find_values
-from symphony_fl.sources.databases.names import make_singular, quote_name, spell_name, split_words
-from symphony_fl.sources.databases.schema import Column, Link, Schema
+from symphony_fl.learning.executors.sql_guard import SqlError
+from symphony_fl.sources.databases.filters import count_rows_once, split_contradiction
+from symphony_fl.sources.databases.joins import Forks, Joins, MissingLink, replace_large_exists
+from symphony_fl.sources.databases.linking import list_spellings
+from symphony_fl.sources.databases.names import make_singular, spell_name, split_words
+from symphony_fl.sources.databases.routes import MAX_HOPS as MAX_HOPS
+from symphony_fl.sources.databases.routes import list_links as list_links
+from symphony_fl.sources.databases.schema import Column, Schema
+from symphony_fl.sources.databases.syntax import (
+    convert_quoted_texts,
+    identify,
+    list_conjuncts,
+    list_own,
+    write_short,
+)
 
 MAX_QUERY_CHARS = 2000
-MAX_HOPS = 4
+MAX_RESOLUTIONS = 4
 MIN_SIMILARITY = 0.5
 _NUMERIC_USES = (
     exp.GT,
@@ -44,31 +56,77 @@ _NUMERIC_USES = (
 logging.getLogger("sqlglot").setLevel(logging.ERROR)  # it warns about candidates that the user never sees
 
 
+LookUp = Callable[[Column, str], list[str]]
+"""Returns the spellings of a text among all cells of a column. Raises SqlError."""
+
+
 class Resolved(NamedTuple):
-    """Plain SQL, the number of names in it that were guessed, and the columns that the model meant."""
+    """Plain SQL, the number of names in it that were guessed, and the columns that the model meant.
+
+    Attributes
+    ----------
+    path : the foreign keys that were taken where there was a choice.
+    detour : their cost beyond that of the most plausible ones.
+    outline : the short form with all tables written out, which is compared with the question.
+    problem : why the query could not be completed, so that its result would mislead.
+    """
 
     sql: str
     guesses: int = 0
     columns: tuple[Column, ...] = ()
+    path: str = ""
+    detour: float = 0.0
+    outline: str = ""
+    problem: str = ""
 
 
 @lru_cache(maxsize=4096)
 def resolve_query(schema: Schema, query: str) -> Resolved:
     """Return a query as plain SQL. One that is complete, or that cannot be parsed or resolved, stays as written."""
+    return _resolve(schema, query, Forks(), None)
+
+
+def list_resolutions(schema: Schema, query: str, look_up: LookUp | None = None) -> list[Resolved]:
+    """Return a query with its most plausible joins, and then with one other path each."""
+    forks = Forks()
+    first = _resolve(schema, query, forks, look_up)
+    picks = sorted((pick, fork) for fork, size in enumerate(forks.sizes) for pick in range(1, size))
+    others = [
+        _resolve(schema, query, Forks({fork: pick}), look_up) for pick, fork in picks[: MAX_RESOLUTIONS - 1]
+    ]
+    return [first, *(one for one in others if one.path)]
+
+
+def _resolve(schema: Schema, query: str, forks: Forks, look_up: LookUp | None) -> Resolved:
+    scopes: dict[int, _Scope] = {}
     try:
         tree = parse_one(query, read="sqlite") if len(query) <= MAX_QUERY_CHARS else None
         if not isinstance(tree, exp.Query) or tree.find(exp.With):
             return Resolved(query)
-        written = tree.sql("sqlite")
-        scopes: dict[int, _Scope] = {}
+        written = convert_quoted_texts(schema, tree).sql("sqlite")
         for select in list(tree.find_all(exp.Select)):  # outer ones first
-            scopes[id(select)] = _Scope(schema, select, scopes.get(id(select.parent_select)))
-            scopes[id(select)].resolve()
-        sql = _split_contradiction(tree).sql("sqlite")
+            scope = _Scope(schema, select, scopes.get(id(select.parent_select)), look_up)
+            scopes[id(select)] = scope
+            scope.resolve(forks)
+        outline = write_short(split_contradiction(tree))
+        for scope in reversed(scopes.values()):  # these steps copy subqueries
+            if scope.joins:
+                count_rows_once(scope.joins)
+                replace_large_exists(scope.select)
+        sql = split_contradiction(tree).sql("sqlite")
+    except MissingLink as error:
+        return Resolved(query, problem=str(error))
     except (SqlglotError, RecursionError, LookupError):
         return Resolved(query)
-    columns = tuple(column for scope in scopes.values() for column in scope.columns)
-    return Resolved(query if sql == written else sql, sum(one.guesses for one in scopes.values()), columns)
+    return Resolved(
+        query if sql == written else sql,
+        guesses=sum(scope.guesses for scope in scopes.values()),
+        columns=tuple(column for scope in scopes.values() for column in scope.columns),
+        path=" and ".join(forks.taken),
+        detour=forks.detour,
+        outline=outline,
+        problem=max((scope.problem for scope in scopes.values()), default=""),
+    )
 
 
 @lru_cache(maxsize=4096)
@@ -78,11 +136,6 @@ def find_paths(schema: Schema, tables: tuple[str, ...]) -> dict[str, list[str]]:
     return dict(sorted(paths.items(), key=lambda item: len(item[1])))
 
 
-def list_links(schema: Schema, first: str, second: str) -> list[Link]:
-    """Return the foreign keys between two tables."""
-    return [link for link in schema.links if {link.child, link.parent} == {first, second}]
-
-
 def find_column(schema: Schema, tables: tuple[str, ...], name: str, owner: str = "") -> Column:
     """Return the column of that name in the table `owner` or else nearest to `tables`, or the most similar one.
 
@@ -90,6 +143,8 @@ def find_column(schema: Schema, tables: tuple[str, ...], name: str, owner: str =
     """
     paths = find_paths(schema, tuple(dict.fromkeys([owner, *tables] if owner else tables)))
     columns = [column for table in paths for column in schema.tables[table].columns]
+    if schema.reading.is_full:
+        columns.sort(key=lambda one: schema.tables[one.table].is_view and len(paths[one.table]) > 1)
     if exact := [column for column in columns if column.name.lower() == name.lower()]:
         return exact[0]
 
@@ -98,6 +153,9 @@ def find_column(schema: Schema, tables: tuple[str, ...], name: str, owner: str =
         return similarity - 0.08 * (len(paths[column.table]) - 1) + 0.05 * (column.table == owner)
 
     if score(best := max(columns, key=score)) < MIN_SIMILARITY:
+        holders = [table.name for table in schema.tables.values() if table.find_column(name)]
+        if holders:
+            raise MissingLink(tables[0], holders[0])
         raise LookupError(name)
     return best
 
@@ -105,58 +163,57 @@ def find_column(schema: Schema, tables: tuple[str, ...], name: str, owner: str =
 class _Scope:
     """One SELECT, which `resolve` rewrites in place. `aliases` maps the names of its sources to tables."""
 
-    def __init__(self, schema: Schema, select: Any, outer: _Scope | None) -> None:
+    def __init__(self, schema: Schema, select: Any, outer: _Scope | None, look_up: LookUp | None) -> None:
         self.schema = schema
         self.select = select
         self.outer = outer
+        self.look_up = look_up
+        self.joins: Joins | None = None
+        self.problem = ""
         self.guesses = 0
         self.aliases: dict[str, str] = {}
         self.columns: list[Column] = []
 
-    def resolve(self) -> None:
+    def resolve(self, forks: Forks) -> None:
         """Bind the tables, columns and values, and add the joins and groups. Raises LookupError."""
-        sources = [one.this for one in self._list(exp.From, exp.Join)]
+        sources = [one.this for one in list_own(self.select, exp.From, exp.Join)]
         if not sources or not all(isinstance(one.this, exp.Identifier) for one in sources):
             return  # the columns of subqueries and table functions are not in the schema
         for node in sources:
             if (table := self._find_table(node.name)).lower() != node.name.lower():
                 self.guesses += 1
-                node.set("this", _identify(table))
+                node.set("this", identify(table))
             self.aliases[node.alias_or_name] = table
-        joins = self.select.args.get("joins") or []
-        if is_derived := not all(map(self._is_complete, joins)):
-            self.select.set("joins", None)
-        named = dict(self.aliases)
-        bound = [(node, *found) for node in self._list(exp.Column) if (found := self._bind(node))]
-        joined = list(named)[:1] if is_derived else list(named)
-        sides = {join.this.alias_or_name: join.side for join in joins}
-        for alias in list(self.aliases):
-            self._join(alias, joined, sides.get(alias, ""))
-        if self.outer and isinstance(self.select.parent, exp.Exists) and len(bound) == len(self.columns):
-            self._correlate(self.outer, joined)
+        self._check_written_joins()
+        bound = [
+            (node, *binding) for node in list_own(self.select, exp.Column) if (binding := self._bind(node))
+        ]
+        self.joins = Joins(self.schema, self.select, self.aliases, forks)
+        self.joins.complete()
+        is_correlated = len(bound) > len(self.columns)
+        if (
+            self.outer
+            and self.outer.aliases
+            and isinstance(self.select.parent, exp.Exists)
+            and not is_correlated
+        ):
+            self.joins.correlate(*next(iter(self.outer.aliases.items())))
         for node, alias, column in bound:
             if node.name.lower() != column.name.lower():
-                node.set("this", _identify(column.name))
+                node.set("this", identify(column.name))
             owners = [table for table in self.aliases.values() if self._has_column(table, column.name)]
             if (node.table or len(owners) > 1) and node.table.lower() != alias.lower():
-                node.set("table", _identify(alias))
+                node.set("table", identify(alias))
             equals_number = isinstance(node.parent, exp.EQ | exp.NEQ) and node.parent.expression.is_number
             if column.has_numerals and (equals_number or isinstance(node.parent, _NUMERIC_USES)):
                 node.replace(exp.cast(exp.func("NULLIF", node.copy(), "''"), "REAL"))
         self._add_groups()
 
-    def _list(self, *kinds: type) -> list[Any]:
-        """Return the nodes of these kinds outside subqueries, in the order of the text."""
-        nodes = [
-            node for node in self.select.find_all(*kinds, bfs=False) if node.parent_select is self.select
-        ]
-        return sorted(nodes, key=lambda node: not isinstance(node, exp.From))
-
     def _find_table(self, name: str) -> str:
         """Return the table with the most similar name, or else with the most of the query's columns."""
         if table := self.schema.find_table(name):
             return table.name
-        names = [node.name for node in self._list(exp.Column)]
+        names = [node.name for node in list_own(self.select, exp.Column)]
 
         def score(table: str) -> float:
             return _compare(name, table) + 0.3 * sum(self._has_column(table, one) for one in names)
@@ -166,21 +223,47 @@ class _Scope:
         return best
 
     def _has_column(self, table: str, name: str) -> bool:
-        return any(column.name.lower() == name.lower() for column in self.schema.tables[table].columns)
+        return self.schema.tables[table].find_column(name) is not None
 
     def _find_alias(self, name: str) -> str:
         return next((alias for alias in self.aliases if alias.lower() == name.lower()), "")
 
-    def _is_complete(self, join: Any) -> bool:
-        """Return whether a join states its condition, with columns that exist."""
-        if join.kind == "CROSS" or join.method or join.args.get("using"):
-            return True
-        columns = list(join.find_all(exp.Column))
-        return bool(columns) and all(
-            not node.table
-            or ((alias := self._find_alias(node.table)) and self._has_column(self.aliases[alias], node.name))
-            for node in columns
-        )
+    def _check_written_joins(self) -> None:
+        """Drop the parts of an ON with unknown columns, and add the tables that only an ON names."""
+        joins = []
+        for join in self.select.args.get("joins") or []:
+            parts = list_conjuncts(join.args.get("on"))
+            valid = []
+            for part in parts:
+                columns = [one for one in part.find_all(exp.Column) if one.parent_select is self.select]
+                owners = [self._find_owner(one) for one in columns if not self.is_visible(one)]
+                if not all(owners):
+                    continue
+                valid.append(part)
+                for table in owners:
+                    if table not in self.aliases.values():
+                        self.aliases[table] = table
+                        joins.append(exp.Join(this=exp.table_(identify(table)), side=join.side or None))
+            if len(valid) < len(parts):
+                join.set("on", exp.and_(*valid, copy=False) if valid else None)
+                join.meta["is_partial"] = True
+            joins.append(join)
+        self.select.set("joins", joins or None)
+
+    def is_visible(self, node: Any) -> bool:
+        """Return whether a source of this or an outer SELECT has a column as it is written."""
+        for alias, table in self.aliases.items():
+            is_known = self._has_column(table, node.name) or node.name.lower() == "rowid"
+            if is_known and node.table.lower() in ("", alias.lower()):
+                return True
+        return self.outer is not None and self.outer.is_visible(node)
+
+    def _find_owner(self, node: Any) -> str:
+        """Return the nearest table that has a column as it is written, or an empty text."""
+        for table in find_paths(self.schema, tuple(self.aliases.values())):
+            if self._has_column(table, node.name) and node.table.lower() in ("", table.lower()):
+                return table
+        return ""
 
     def _bind(self, node: Any) -> tuple[str, Column] | None:
         """Return a name's source and column, adding the source if needed. None: it is not a column's name."""
@@ -194,20 +277,13 @@ class _Scope:
             return None
         outer = self.outer
         is_compared = isinstance(node.parent, exp.Binary) and not node.parent.find(exp.Literal)
-        while outer and not alias and is_compared:  # a correlation that the model wrote
+        has_alias = node.table and not self.schema.find_table(node.table)
+        while outer and not alias and (is_compared or has_alias):  # a correlation that the model wrote
             for name, table in outer.aliases.items():
                 is_meant = name.lower() == node.table.lower() if node.table else not is_own
                 if is_meant and self._has_column(table, node.name):
                     return name, find_column(self.schema, (table,), node.name)
             outer = outer.outer
-        if (
-            node.this.quoted
-            and not node.table
-            and not is_own
-            and isinstance(node.parent, exp.Predicate)
-            and node.arg_key != "this"
-        ):
-            return None  # SQLite reads it as text
         named = self.schema.find_table(node.table)
         if alias:
             owner = self.aliases[alias]
@@ -224,51 +300,37 @@ class _Scope:
                 (name for name, table in self.aliases.items() if table == column.table), column.table
             )
         self.aliases[alias] = column.table
+        node.meta["source"] = alias
         return alias, column
 
     def _bind_value(self, node: Any, column: Column, tables: tuple[str, ...]) -> Column:
-        """Respell the text that a column is equated with. Return the column, or a namesake that has that value."""
-        value = node.parent.expression if isinstance(node.parent, exp.EQ | exp.NEQ) else None
-        if not isinstance(value, exp.Literal) or not value.is_string:
+        """Respell the texts that a column is equated with. Return the column, or a namesake that has such a text."""
+        if not isinstance(node.parent, exp.EQ | exp.NEQ | exp.In):
             return column
-        names = [column.table, *(() if node.table else find_paths(self.schema, tables))]
-        for table in (self.schema.tables[name] for name in names if self._has_column(name, column.name)):
-            for other, cells in find_values(self.schema, [table], value.name).items():
-                same = [
-                    cell for cell in cells if str(cell).strip().casefold() == value.name.strip().casefold()
-                ]
-                if same and other.name.lower() == column.name.lower():
-                    if value.name not in other.cells:
-                        value.set("this", str(same[0]))
-                    return other
+        values = [one for one in node.parent.iter_expressions() if one.is_string]
+        names = [column.table]
+        if values and not node.table:
+            names += find_paths(self.schema, tables)
+        for name in dict.fromkeys(names):
+            other = self.schema.tables[name].find_column(column.name)
+            if other and sum(self._respell(value, other, is_own=other == column) for value in values):
+                return other
         return column
 
-    def _join(self, alias: str, joined: list[str], side: str = "") -> None:
-        """Join a source to those in `joined`, through the tables in between."""
-        if alias in joined:
-            return
-        path = find_paths(self.schema, tuple(self.aliases[name] for name in joined))[self.aliases[alias]]
-        names = {table: name for name, table in reversed(self.aliases.items())}
-        for near, far in pairwise(path):
-            name = names.setdefault(far, far)
-            self.aliases[name] = far
-            joined.append(name)
-            table = exp.table_(_identify(far), alias=None if name.lower() == far.lower() else _identify(name))
-            condition = _equate(list_links(self.schema, near, far)[0], names)
-            self.select.append("joins", exp.Join(this=table, on=condition, side=side or None))
-
-    def _correlate(self, outer: _Scope, joined: list[str]) -> None:
-        """Link an EXISTS subquery to the outer row, by any of the foreign keys that lead there."""
-        alias, table = next(iter(outer.aliases.items()), ("", ""))
-        path = find_paths(self.schema, tuple(self.aliases.values()))[table]
-        if len(path) > 1:
-            name = next((name for name, one in self.aliases.items() if one == path[-2]), path[-2])
-            self.aliases[name] = path[-2]
-            self._join(name, joined)
-            links = list_links(self.schema, *path[-2:])
-            self.select.where(
-                exp.or_(*(_equate(one, {table: alias, path[-2]: name}) for one in links)), copy=False
-            )
+    def _respell(self, value: Any, column: Column, *, is_own: bool) -> bool:
+        """Give a literal the column's spelling, and return whether the column has it."""
+        spellings = list_spellings(self.schema, column, value.name)
+        if self.look_up and is_own and value.name not in spellings:
+            try:
+                spellings = self.look_up(column, value.name) or spellings
+            except SqlError as error:
+                if not spellings:
+                    self.problem = (
+                        f"the search for a value in {column.table}.{column.name} failed: {error.detail}"
+                    )
+        if spellings and value.name not in spellings:
+            value.set("this", spellings[0])
+        return bool(spellings)
 
     def _add_groups(self) -> None:
         """Group by the plain outputs if the query counts, sums or averages per row without a GROUP BY."""
@@ -276,48 +338,12 @@ class _Scope:
             one.copy() for one in self.select.expressions if isinstance(one, exp.Column) and not one.is_star
         ]
         totals = [
-            node for node in self._list(exp.Count, exp.Sum, exp.Avg) if not node.find_ancestor(exp.Window)
+            node
+            for node in list_own(self.select, exp.Count, exp.Sum, exp.Avg)
+            if not node.find_ancestor(exp.Window)
         ]
         if plain and totals and not self.select.args.get("group"):
             self.select.group_by(*plain, copy=False)
-
-
-def _split_contradiction(tree: Any) -> Any:
-    """Return an INTERSECT for a listing with two conditions that no single row meets, or else the query itself."""
-    where = tree.args.get("where")
-    if not where or not isinstance(where.this, exp.And) or tree.find(exp.AggFunc, exp.Order, exp.Limit):
-        return tree
-    parts = list(where.this.flatten())
-    for pair in combinations(parts, 2):
-        if _excludes(*pair) or _excludes(*pair[::-1]):
-            halves = (
-                tree.where(*(one for one in parts if one is not other), append=False) for other in pair[::-1]
-            )
-            return exp.intersect(*halves)
-    return tree
-
-
-def _excludes(first: Any, second: Any) -> bool:
-    """Return whether conditions have the form `x = a` and `x = b`, or `x < a` and `x > b` with a at most b."""
-    one = first.expression
-    other = second.expression
-    if first.this != second.this or not (isinstance(one, exp.Literal) and isinstance(other, exp.Literal)):
-        return False
-    if isinstance(first, exp.LT) and isinstance(second, exp.GT) and one.is_number and other.is_number:
-        return float(one.name) <= float(other.name)
-    return isinstance(first, exp.EQ) and isinstance(second, exp.EQ) and one != other
-
-
-def _equate(link: Link, aliases: dict[str, str]) -> Any:
-    """Return the condition of a foreign key, between the sources that `aliases` gives for its tables."""
-    child = _identify(aliases[link.child])
-    parent = _identify(aliases[link.parent])
-    pairs = zip(map(_identify, link.columns), map(_identify, link.targets), strict=True)
-    return exp.and_(*(exp.column(one, child).eq(exp.column(other, parent)) for one, other in pairs))
-
-
-def _identify(name: str) -> exp.Identifier:
-    return exp.Identifier(this=name, quoted=quote_name(name) != name)
 
 
 @lru_cache(maxsize=65536)

@@ -29,8 +29,8 @@ from symphony_fl.learning.executors.sql_guard import COLUMNS, Row, SqlError, Sql
 from symphony_fl.learning.executors.sql_process import File
 from symphony_fl.learning.skills.datasets.row_sets import Stamp
 from symphony_fl.sources.databases.files import prepare_file, stamp_database
-from symphony_fl.sources.databases.keys import infer_keys, infer_links, list_declared_links
-from symphony_fl.sources.databases.names import quote_name, spell_name
+from symphony_fl.sources.databases.keys import find_links
+from symphony_fl.sources.databases.names import is_code_column, quote_name, spell_name
 from symphony_fl.sources.databases.reading import DEFAULT_READING, Reading
 from symphony_fl.sources.databases.snapshots import MANIFEST, locate_database, read_manifest
 from symphony_fl.sources.databases.tables import Column as Column
@@ -49,7 +49,6 @@ _NUMBER = re.compile(r"-?(?:0|[1-9]\d*)(?:\.\d+)?")
 _TIME_NAME = re.compile(
     r".*(\b(at|on|ts|epoch|created|updated|modified|expires|login|seen)|time|date|stamp)\b.*"
 )
-_CODE_NAME = re.compile(r"code|zip|phone|version|\b(fax|isbn|ean|sku|ssn)\b|\b(id|number|no|name)$")
 _STAR = re.compile(r"\*\s*(,|from\b)")
 _BOOKKEEPING = re.compile(
     r"django_.*|_?(schema|prisma|knex)_migrations|ar_internal_metadata|alembic_version|flyway_schema_history"
@@ -65,6 +64,7 @@ class Schema:
     """A database. `source` is the user's path or URL, and `file` the SQLite file that is queried.
 
     No query can read the `excluded` columns, and no answer the `secrets`. Both have the form of `SqlLimits.hidden`.
+    `links` connect different tables, and `self_links` the rows of one.
     """
 
     source: Path | str
@@ -75,6 +75,12 @@ class Schema:
     reading: Reading = DEFAULT_READING
     excluded: tuple[str, ...] = ()
     secrets: tuple[str, ...] = ()
+    self_links: tuple[Link, ...] = ()
+
+    @property
+    def is_server(self) -> bool:
+        """Whether `file` is only a sample of a PostgreSQL database."""
+        return isinstance(self.source, str)
 
     @cached_property
     def graph(self) -> nx.Graph:
@@ -121,7 +127,7 @@ class Schema:
                 for one in columns
                 if prefix + one.name.lower() not in hidden
             ]
-            limit = f" LIMIT {PRACTICE_ROWS}" if is_limited and table.size > PRACTICE_ROWS else ""
+            limit = f" NOT INDEXED LIMIT {PRACTICE_ROWS}" if is_limited and table.size > PRACTICE_ROWS else ""
             hides = has_star and any(one.startswith(prefix) for one in hidden)
             if f" FROM main.{name}" not in sql and (
                 limit or hides or any(one.is_converted_in(sql) for one in columns)
@@ -194,7 +200,7 @@ def _read_schema(source: Path | str, file: Path, reading: Reading) -> Schema:
     excluded = tuple(".".join(pair).lower() for pair in names if reading.excludes(*pair))
     secrets = tuple(".".join(pair).lower() for pair in names if reading.is_secret(*pair))
     limits = replace(READ_LIMITS, hidden=excluded)
-    if reading.linking == "auto":
+    if reading.linking != "words":
         limits = replace(limits, now=read_day(), hidden=excluded + secrets)
     with Database.from_file(file) as database:
         for name, entry in entries.items():
@@ -206,27 +212,20 @@ def _read_schema(source: Path | str, file: Path, reading: Reading) -> Schema:
             except SqlError as error:
                 skipped[error.detail].append(name)
     notes = [f"Left out ({reason}): {list_names(names, 5)}" for reason, names in skipped.items()]
-    notes += read_manifest(file).get("notes", [])
+    manifest = read_manifest(file)
+    notes += manifest.get("notes", [])
+    for name in tables.keys() & manifest.get("views", []):
+        tables[name] = replace(tables[name], is_view=True)
     if excluded:
         notes.append(f"Excluded: {list_names([name for name in excluded if not name.endswith('.')], 5)}")
     if not tables:
         raise DataError(". ".join([f"{source}: has no readable table", *notes]))
-    declared = list(list_declared_links(tables, entries))
-    inferred = list(infer_links(tables, declared))
-    if inferred:
-        notes.append(
-            f"Foreign keys inferred from names: {list_names([link.to_sql() for link in inferred], 5)}"
-        )
-    links = (*declared, *inferred)
-    if reading.linking == "auto" and (inferred := list(infer_keys(Database.from_file(file), tables, links))):
-        notes.append(
-            f"Foreign keys inferred from values: {list_names([link.to_sql() for link in inferred], 5)}"
-        )
-        links += tuple(inferred)
+    keys = find_links(Database.from_file(file), tables, entries, reading, notes)
+    links = tuple(link for link in keys if link.child != link.parent)
+    self_links = tuple(link for link in keys if link.child == link.parent)
     notes += _describe_limits(tables, reading)
-    return Schema(
-        source, file, tables, links, tuple(notes), reading, (*excluded, f"{MANIFEST}.json"), secrets
-    )
+    excluded += (f"{MANIFEST}.json",)
+    return Schema(source, file, tables, links, tuple(notes), reading, excluded, secrets, self_links)
 
 
 def _read_catalogue(
@@ -275,7 +274,7 @@ def _read_table(database: Database, name: str, entry: Entry, reading: Reading, l
         read = ["''" if reading.is_secret(name, one) else quote_name(one) for one in names]
         for column, sample in zip(names, _sample_columns(database, name, size, read, limits), strict=True):
             conversion = ""
-            if reading.linking == "auto" and (
+            if reading.linking != "words" and (
                 conversion := _choose_conversion(database, name, column, sample, limits)
             ):
                 (sample,) = _sample_columns(database, name, size, [conversion], limits)
@@ -283,7 +282,7 @@ def _read_table(database: Database, name: str, entry: Entry, reading: Reading, l
             numerals = _read_numerals(column, sample) if reading.composes and column not in keys else ()
             kind = _infer_kind(column, numerals or cells, column in keys)
             columns.append(Column(name, column, kind, numerals or cells, conversion, bool(numerals)))
-    return Table(name, tuple(columns), size, tuple(entry.primary))
+    return Table(name, tuple(columns), size, tuple(entry.primary), bool(entry.view))
 
 
 def _choose_conversion(
@@ -346,7 +345,7 @@ def _read_numerals(name: str, cells: Sequence[Cell]) -> tuple[Cell, ...]:
     """Return the numbers of a column that stores quantities as text; nothing for any other, such as postal codes."""
     texts = [cell for cell in cells if cell not in (None, "")]
     are_numbers = all(isinstance(one, str) and len(one) <= 15 and _NUMBER.fullmatch(one) for one in texts)
-    if not texts or not are_numbers or _CODE_NAME.search(spell_name(name)):
+    if not texts or not are_numbers or is_code_column(name):
         return ()
     return tuple(_parse_number(cell) if cell else None for cell in cells)
 

@@ -13,12 +13,13 @@ from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any
 
+from symphony_fl.data.errors import DataError
 from symphony_fl.learning.executors.sql import Database, canonicalize_rows, parse, same_result
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.executors.sql_guard import Row, SqlError
 from symphony_fl.learning.skills.sql.reward import agrees, agrees_on_variants, fits
 from symphony_fl.learning.skills.sql.text2sql import GOLD_LIMITS
-from symphony_fl.sources.databases.answers import run_query
+from symphony_fl.sources.databases.answers import ServerDatabase, run_query
 from symphony_fl.sources.databases.linking import find_values
 from symphony_fl.sources.databases.names import Words, contains_words, spell_cell, split_words
 from symphony_fl.sources.databases.schema import Schema, Table, read_day
@@ -88,6 +89,16 @@ def has_expected_result(expected: Expected, query: str) -> bool:
     if not expected.sql:
         return matches_written_result(expected.result, run_query(expected.schema, query).rows)
     gold = expected.prepare(expected.sql)
+    if expected.schema.is_server and not expected.is_generated:
+        with ServerDatabase(expected.schema) as server:
+            try:
+                rows = server.query(gold, LIMITS)
+            except (SqlError, DataError) as error:
+                logger.warning(
+                    "a question is scored on the sample, because its query failed on the server: %s", error
+                )
+            else:
+                return agrees(server, gold, rows, query, LIMITS)
     try:
         rows = run_expected(expected.schema, gold, read_day())
     except SqlError as error:

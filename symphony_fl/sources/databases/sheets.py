@@ -1,13 +1,11 @@
-"""CSV files and the sheets of workbooks as tables. A column becomes numbers or dates if all its cells are such."""
+"""CSV files and the sheets of workbooks as tables."""
 
 from __future__ import annotations
 
 import re
 import sqlite3
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
-from datetime import datetime
-from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
 from zipfile import BadZipFile
@@ -15,35 +13,36 @@ from zipfile import BadZipFile
 from symphony_fl.data.errors import DataError
 from symphony_fl.data.formats import get_format, read_records
 from symphony_fl.data.names import list_names
-from symphony_fl.data.tables import read_table
+from symphony_fl.data.tables import Table, read_table
 from symphony_fl.learning.executors.sql_catalogue import quote
-from symphony_fl.learning.executors.sql_functions import Cell
-from symphony_fl.sources.databases.names import make_singular, spell_name
+from symphony_fl.sources.databases.cells import MISSING, SheetColumn
+from symphony_fl.sources.databases.names import list_forms, spell_name, strip_affixes
 from symphony_fl.sources.databases.reading import Reading
 
 MAX_FILE_BYTES = 200 * 2**20
-_MISSING = {"", "-", "–", "—", "na", "n/a", "#n/a", "nan", "null", "none", r"\n"}
 _DECIMAL_COMMA = re.compile(r"-?[\d.]+,\d\d?\W*")
-_TIME = re.compile(
-    r"(.+?)(?:[ T](\d\d?):(\d\d)(:\d\d)?(?:\.\d+)? ?([AP]M)?(?:Z|\+00(?::?00)?)?)?", re.IGNORECASE | re.DOTALL
-)
-_DAYS = (
-    "%Y-%m-%d",
-    "%Y/%m/%d",
-    "%d.%m.%Y",
-    "%d.%m.%y",
-    "%d-%b-%Y",
-    "%d-%b-%y",
-    "%d %b %Y",
-    "%d %B %Y",
-    "%b %d, %Y",
-    "%B %d, %Y",
-)
+_TOTAL = re.compile(r"(?i)(grand )?totals?:?|sum")
+_GTFS_FILES = {"routes.txt", "trips.txt"}
+_PROSE = re.compile(r"(?i)readme|licen[cs]e")
 
 
 def list_sheet_files(source: Path) -> list[Path]:
-    """Return the CSV, TSV and XLSX files in a folder, or the source itself if it is one."""
-    files = sorted(source.glob("[!.~]*")) if source.is_dir() else [source]
+    """Return the source if it is a sheet, or a folder's CSV, TSV and XLSX files, GTFS tables or dbt seeds."""
+    if not source.is_dir():
+        return _select_sheets([source])
+    files = sorted(source.glob("[!.~]*"))
+    if _GTFS_FILES.issubset(one.name for one in files):
+        feed = [one for one in files if one.suffix == ".txt" and not _PROSE.search(one.stem)]
+        return feed + _select_sheets(files)
+    if sheets := _select_sheets(files):
+        return sheets
+    for project in (source, source.parent):
+        if (project / "dbt_project.yml").is_file() and source in (project, project / "seeds"):
+            return sorted((project / "seeds").rglob("[!.~]*.csv"))
+    return []
+
+
+def _select_sheets(files: Sequence[Path]) -> list[Path]:
     return [
         one
         for one in files
@@ -58,20 +57,24 @@ def has_linked_sheets(source: str) -> bool:
     with suppress(DataError, OSError):
         for name, file, sheet in _list_sheets(list_sheet_files(folder) if folder.is_dir() else []):
             first = next((row for _, row in read_records(file, [], sheet=sheet) if isinstance(row, dict)), {})
-            headers[make_singular(spell_name(name))] = set(map(spell_name, first))
-    return any(
-        not own <= other and other & {f"{noun} {word}" for word in ("id", "no", "number", "code", "key")}
-        for noun, own in headers.items()
-        for other in headers.values()
-    )
+            headers[name] = set(map(spell_name, first))
+    for name, words in strip_affixes(headers).items():
+        nouns = list_forms(words) | list_forms(spell_name(name))
+        keys = {f"{noun} {word}" for noun in nouns for word in ("id", "no", "number", "code", "key")}
+        if any(other & keys and not headers[name] <= other for other in headers.values()):
+            return True
+    return False
 
 
 def copy_sheets(files: Sequence[Path], target: sqlite3.Connection, reading: Reading) -> dict[str, Any]:
     """Create a table for each file or visible sheet, and return the manifest. Raises DataError for a bad row."""
-    others = [one.name for one in files[0].parent.glob("*") if one.suffix in (".xls", ".ods", ".parquet")]
+    folder = files[0].parent
+    unread = sorted({*folder.glob("*"), *folder.glob("[!.]*/*.csv")} - set(files))
     notes = []
-    if others:
-        notes.append(f"Left out (not CSV, TSV or XLSX): {list_names(sorted(others), 5)}")
+    if others := [one.name for one in unread if one.suffix in (".xls", ".ods", ".parquet", ".txt")]:
+        notes.append(f"Left out (not CSV, TSV or XLSX): {list_names(others, 5)}")
+    if nested := [one.relative_to(folder) for one in unread if one.parent != folder]:
+        notes.append(f"Left out (in a subfolder): {list_names(nested, 5)}")
     for name, file, sheet in _list_sheets(files):
         if reading.excludes(name, ""):
             target.execute(f"CREATE TABLE {quote(name)} (excluded)")
@@ -81,37 +84,51 @@ def copy_sheets(files: Sequence[Path], target: sqlite3.Connection, reading: Read
                 f"{file}: is larger than {MAX_FILE_BYTES >> 20} MB; import it into SQLite or PostgreSQL"
             )
         table = read_table(file, config=sheet)
-        place = f"{file.name}, sheet {sheet!r}" if sheet else file.name
+        location = f"{file.name}, sheet {sheet!r}" if sheet else file.name
         for number, reason in table.skipped:  # counts and sums would be wrong without the row
-            raise DataError(f"{place}, row {number}: {reason}")
-        notes += table.notes if table else [f"Left out (no rows): {place}"]
-        if not table:
-            continue
-        if re.fullmatch(r"(?i)(grand )?totals?:?|sum", next(iter(table[-1].values()))):
-            raise DataError(
-                f"{place}, row {table.numbers[-1]}: a row of totals would be counted twice; remove it"
-            )
-        texts: dict[str, dict[str, int]] = {column: {} for column in table.column_names}
-        shown = {one for one in texts if not (reading.excludes(name, one) or reading.is_secret(name, one))}
-        for number, row in zip(table.numbers, table, strict=True):
-            for column in shown & row.keys():
-                texts[column].setdefault(row[column], number)
-        has_commas = any(_DECIMAL_COMMA.fullmatch(text) for column in texts.values() for text in column)
-        marks = ",." if has_commas else ".,"
-        columns = {
-            one: _convert_column(texts[one], marks, f"{place}, column {one!r}", notes) for one in texts
-        }
-        definitions = ", ".join(
-            f"{quote(' '.join(one.split()))} {kind}" for one, (kind, _) in columns.items()
-        )
-        target.execute(f"CREATE TABLE {quote(name)} ({definitions})")
-        rows = ([cells.get(row.get(one, "")) for one, (_, cells) in columns.items()] for row in table)
-        if all(text.lower() in _MISSING or text[0] + text[-1] in ("()", "[]") for text in table[0].values()):
-            notes.append(
-                f"warning: {place}, row {table.numbers[0]} is counted as data; remove it if it holds units"
-            )
-        target.executemany(f"INSERT INTO {quote(name)} VALUES ({', '.join('?' * len(columns))})", rows)
+            raise DataError(f"{location}, row {number}: {reason}")
+        if table:
+            notes += table.notes
+            notes += _check_rows(table, location)
+            notes += _copy_table(table, name, location, target, reading)
+        else:
+            notes.append(f"Left out (no rows): {location}")
     return {"notes": notes}
+
+
+def _check_rows(table: Table, location: str) -> Iterator[str]:
+    """Yield a warning about a first row of units. Raises DataError for a last row of totals."""
+    label = next(filter(None, table[-1].values()), "")
+    if _TOTAL.fullmatch(label):
+        raise DataError(
+            f"{location}, row {table.numbers[-1]}: a row of totals would be counted twice; remove it"
+        )
+    if all(text.lower() in MISSING or text[0] + text[-1] in ("()", "[]") for text in table[0].values()):
+        yield f"warning: {location}, row {table.numbers[0]} is counted as data; remove it if it holds units"
+
+
+def _copy_table(
+    table: Table, name: str, location: str, target: sqlite3.Connection, reading: Reading
+) -> list[str]:
+    """Create a table with typed columns, of which hidden ones stay empty. Return the notes on them."""
+    texts: dict[str, dict[str, int]] = {column: {} for column in table.column_names}
+    shown = {one for one in texts if not (reading.excludes(name, one) or reading.is_secret(name, one))}
+    for number, row in zip(table.numbers, table, strict=True):
+        for header in shown & row.keys():
+            texts[header].setdefault(row[header], number)
+    has_commas = any(_DECIMAL_COMMA.fullmatch(text) for column in texts.values() for text in column)
+    columns = [SheetColumn(location, header, texts[header]) for header in texts]
+    for column in columns:
+        column.convert(",." if has_commas else ".,")
+    is_na_missing = any("NA" in column.texts and "NA" not in column.cells for column in columns)
+    for column in columns:
+        column.settle_na(is_na_missing)
+
+    definitions = ", ".join(f"{quote(' '.join(column.name.split()))} {column.type}" for column in columns)
+    target.execute(f"CREATE TABLE {quote(name)} ({definitions})")
+    rows = ([column.cells.get(row.get(column.name, "")) for column in columns] for row in table)
+    target.executemany(f"INSERT INTO {quote(name)} VALUES ({', '.join('?' * len(columns))})", rows)
+    return [note for column in columns for note in column.notes]
 
 
 def _list_sheets(files: Sequence[Path]) -> Iterator[tuple[str, Path, str]]:
@@ -129,69 +146,3 @@ def _list_sheets(files: Sequence[Path]) -> Iterator[tuple[str, Path, str]]:
             ):
                 sheets = [one.title for one in workbook.worksheets if one.sheet_state == "visible"]
         yield from ((sheet if sheets[1:] and sheet != "Sheet1" else stem, file, sheet) for sheet in sheets)
-
-
-def _convert_column(
-    texts: dict[str, int], marks: str, place: str, notes: list[str]
-) -> tuple[str, dict[str, Cell]]:
-    """Return a column's type and the value of each text.
-
-    `texts` has each one's first row, for messages. Of the decimal `marks`, the first decides ambiguous numbers.
-    """
-    filled = [text for text in texts if text.lower() not in _MISSING]
-    numbers = [partial(_read_number, order[0], order[1]) for order in (marks, marks[::-1])]
-    readers: list[Callable[[str], Cell]] = [
-        *numbers,
-        partial(_read_date, "%d/%m"),
-        partial(_read_date, "%m/%d"),
-    ]
-    readings = []
-    for read in readers:
-        if 2 * sum(read(text) is not None for text in filled[:20]) > len(filled[:20]):
-            readings.append({text: read(text) for text in filled})
-    if not (complete := [cells for cells in readings if None not in cells.values()]):
-        if readings:
-            odd = min(([text for text in filled if cells[text] is None] for cells in readings), key=len)[0]
-            notes.append(f"warning: {place} is read as text, because row {texts[odd]} holds {odd!r:.40}")
-        return "TEXT", {text: text for text in texts if text not in ("", "NULL", r"\N")}
-    cells = complete[0]
-    types = set(map(type, complete[0].values()))
-    if odd := next((text for text in filled if cells[text] != complete[-1][text]), ""):
-        problem = f"{place}, row {texts[odd]}: {odd!r} may be {cells[odd]!s} or {complete[-1][odd]!s}"
-        if str in types:
-            raise DataError(f"{problem}; write dates as YYYY-MM-DD")
-        notes.append(f"warning: {problem}, and is read as the former")
-    if str in types:
-        return "TEXT", cells
-    if float in types:
-        return "REAL", cells
-    return "INTEGER", cells
-
-
-def _read_number(mark: str, other: str, text: str) -> Cell:
-    """Return a number such as `$1,200.50` or `(3)` with the decimal mark `mark`; None for a code such as `007`."""
-    text = re.sub(r"^\((.*)\)$", r"-\1", re.sub(r"\s*[$€£¥₹%]\s*", "", text)).replace("−", "-")
-    whole = rf"0|[1-9]\d{{0,17}}|[1-9]\d{{0,2}}(?:[{other}'’\s]\d{{3}}){{1,5}}|(?=[{mark}])"
-    if not (match := re.fullmatch(rf"(-?(?:{whole}))(?:[{mark}](\d+))?([eE][-+]\d\d?)?", text)):
-        return None
-    digits = re.sub(r"[^-\d]", "", match[1])
-    return float(f"{digits}.{match[2] or 0}{match[3] or ''}") if match[2] or match[3] else int(digits)
-
-
-def _read_date(order: str, text: str) -> Cell:
-    """Return a date with any time of day in ISO form, or None. `order` is that of day and month around a slash."""
-    if len(text) > 40 or not (match := _TIME.fullmatch(text)) or not (day := _read_day(order, match[1])):
-        return None
-    _, hour, minute, second, half = match.groups()
-    if half:
-        hour = str(int(hour) % 12 + 12 * (half.upper() == "PM"))
-    return f"{day} {hour:0>2}:{minute}{second or ':00'}" if hour else day
-
-
-@lru_cache(maxsize=65536)
-def _read_day(order: str, text: str) -> str:
-    """Return a day in ISO form, or an empty text."""
-    for form in (f"{order}/%Y", f"{order}/%y", f"{order.replace('/', '-')}-%Y", *_DAYS):
-        with suppress(ValueError):
-            return str(datetime.strptime(text, form).date())
-    return ""

@@ -138,7 +138,7 @@ class DatabaseSkill(PromptAnswer):
 
     def _choose_reading(self, origin: str) -> Reading:
         """Return the reading of a task's database. The owner's exclusions do not concern the control questions."""
-        return replace(self.reading, exclude=()) if origin == CONTROL else self.reading
+        return replace(self.reading, exclude=(), foreign_keys=()) if origin == CONTROL else self.reading
 
     @cached_property
     def _levels(self) -> np.ndarray:
@@ -264,7 +264,8 @@ class DatabaseSkill(PromptAnswer):
         from symphony_fl.sources.databases.voting import QueryVote  # loads sqlglot
 
         expected = self.find_expected(task)
-        return QueryVote(self.candidates, expected.schema, expected.question, task.prompt)
+        is_live = task.origin == "requested" or not expected.is_generated
+        return QueryVote(self.candidates, expected.schema, expected.question, task.prompt, is_live)
 
     def score(
         self,

@@ -24,7 +24,7 @@ from symphony_fl.learning.skills import SkillError
 from symphony_fl.learning.skills.base import CONTROL
 from symphony_fl.learning.tasks.task_sampler import held_out
 from symphony_fl.sources.databases.files import is_database
-from symphony_fl.sources.databases.reading import Reading, matches
+from symphony_fl.sources.databases.reading import Reading, matches, parse_key
 from symphony_fl.sources.databases.shapes import SHAPES
 from symphony_fl.sources.databases.sheets import has_linked_sheets
 from symphony_fl.sources.databases.skill import (
@@ -45,8 +45,8 @@ if TYPE_CHECKING:
 QUERY_TOKENS = 96
 SLOW_PARAMETERS = 1e9  # from which a step saves time by sampling less
 CAPABLE_PARAMETERS = 3e9  # smaller models fail most attempts, so that attempts only double a step's cost
-_INHERITED = ("linking", "exclude", "reveal", "grammar", "candidates")
-_NEW_RUN = {"linking": "auto", "grammar": "composed", "candidates": 8}
+_INHERITED = ("linking", "exclude", "reveal", "grammar", "candidates", "foreign_keys")
+_NEW_RUN = {"linking": "full", "grammar": "business", "candidates": 8}
 # Another value of one of these options makes a folder of tables a dataset.
 _ROW_OPTIONS = RowsOptions(metric="sql").model_dump(
     include={"metric", "prompt", "answer", "template", "rewards", "documents", "split", "config", "kind"}
@@ -161,6 +161,7 @@ class Databases(Source):
 
     def check_data(self, recipe: Recipe, rows: RowsOptions, skill: DatabaseSkill, report: Report) -> None:
         _check_patterns(skill)
+        _check_keys(skill)
         report_database(recipe, skill, report)
         check_writer(recipe, rows.writer, report)
 
@@ -209,7 +210,14 @@ DATABASES = Databases()
 
 def _build_reading(rows: RowsOptions) -> Reading:
     """Return the options by which a skill reads its databases."""
-    return Reading(rows.linking, tuple(rows.exclude), tuple(rows.reveal), rows.grammar == "composed")
+    return Reading(
+        rows.linking,
+        tuple(rows.exclude),
+        tuple(rows.reveal),
+        composes=rows.grammar != "templates",
+        asks_business=rows.grammar == "business",
+        foreign_keys=tuple(rows.foreign_keys),
+    )
 
 
 def _check_patterns(skill: DatabaseSkill) -> None:
@@ -228,6 +236,20 @@ def _check_patterns(skill: DatabaseSkill) -> None:
                 raise SkillError(
                     f"tasks.rows.{key}: {pattern!r} matches nothing; write TABLE, TABLE.COLUMN or *.COLUMN"
                 )
+
+
+def _check_keys(skill: DatabaseSkill) -> None:
+    """Raise SkillError for an entry of `foreign_keys` that fits none of the databases."""
+    databases = [
+        {name: [one.name for one in table.columns] for name, table in part.schema.tables.items()}
+        for part in skill.list_parts()
+    ]
+    for text in skill.reading.foreign_keys:
+        if not any(parse_key(text, columns) for columns in databases):
+            raise SkillError(
+                f"tasks.rows.foreign_keys: {text!r} does not name two columns of the database; "
+                "write the referring one first, as in orders.user_id=customers.id"
+            )
 
 
 def report_database(recipe: Recipe, skill: DatabaseSkill, report: Report) -> None:

@@ -50,6 +50,11 @@ class Table:
     columns: tuple[Column, ...]
     size: int
     primary: tuple[str, ...] = ()
+    is_view: bool = False
+
+    def find_column(self, name: str) -> Column | None:
+        """Return the column with this name in any letter case."""
+        return next((column for column in self.columns if column.name.lower() == name.lower()), None)
 
 
 @dataclass(frozen=True)

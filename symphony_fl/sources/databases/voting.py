@@ -1,68 +1,114 @@
 """The choice among candidate queries: each is completed and run, and those with equal results vote together.
 
-A vote's weight is the model's probability, lowered for each sign of a mistake.
+A vote's weight is the model's probability, lowered for each sign of a mistake. The confidence is the winners' share
+of the votes, times the probability that any candidate is right. `scripts/measure/sql_calibration.py` fits the latter.
 """
 
 from __future__ import annotations
 
 import math
-from collections import Counter, defaultdict, deque
+from collections import defaultdict
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
-from sqlglot.errors import SqlglotError
-
-from symphony_fl.learning.executors.sql_guard import SqlError
+from symphony_fl.data.errors import DataError
+from symphony_fl.errors import printable
+from symphony_fl.learning.skills.base import MIN_SUPPORT, Scorer
 from symphony_fl.learning.skills.sql.text2sql import extract_query
-from symphony_fl.sources.databases.mismatches import Question
+from symphony_fl.sources.databases.candidates import MAX_CANDIDATES as MAX_CANDIDATES
+from symphony_fl.sources.databases.candidates import REPAIRED as REPAIRED
+from symphony_fl.sources.databases.candidates import Candidate as Candidate
+from symphony_fl.sources.databases.candidates import CandidateSearch
+from symphony_fl.sources.databases.mismatches import PENALTIES as PENALTIES
+from symphony_fl.sources.databases.mismatches import Question, sum_penalties
 from symphony_fl.sources.databases.names import quote_name
-from symphony_fl.sources.databases.repairs import list_repairs
-from symphony_fl.sources.databases.resolver import resolve_query
 from symphony_fl.sources.databases.schema import Schema, Table
-from symphony_fl.sources.databases.scoring import LIMITS
 from symphony_fl.sources.databases.vocabulary import Vocabulary
 
-# Near the weights of a log-linear fit; see docs/databases.md.
-MODEL_WEIGHT = 0.5
-PENALTIES = {
-    "missing name": 1.2,
-    "added name": 1.0,
-    "missing value": 2.2,
-    "added value": 1.2,
-    "missing operation": 2.0,
-    "added operation": 0.5,
-    "added table": 1.0,
-    "unnamed groups": 1.5,
-    "repetition": 1.0,
-    "guess": 1.0,
-    "empty": 1.2,
-    "repair": 0.4,
-}
-DOUBT = -2.0  # the log-weight of a vote for none of the candidates
-REPAIRED = 3  # of the likeliest completions
-MAX_CANDIDATES = 40
+MODEL_WEIGHT = 0.5  # of a log-probability in a vote
+DOUBT = -2.0
+MAX_AMBIGUOUS = 0.8  # share of an answer whose other join paths give other results
+MAX_NOTE_CHARS = 400
 
 
-class Candidate(NamedTuple):
-    """A query that runs: the index of its completion, its plain SQL, a key of its result, and signs of a mistake."""
+class Calibration(NamedTuple):
+    """The log-odds that any candidate is right: a `bias`, and weights for the winner's `logprob` and `penalty`."""
 
-    origin: int
-    sql: str
-    result: object
-    signs: Counter[str]
+    bias: float = -DOUBT
+    logprob: float = 0.5
+    penalty: float = 1.0
+
+
+CALIBRATION = Calibration()
+
+
+class Tally(NamedTuple):
+    """A vote's winner with its log-probability, its result's share of the votes, and warnings for the user."""
+
+    winner: Candidate
+    logprob: float
+    share: float
+    notes: list[str]
+
+    def compute_confidence(self, calibration: Calibration = CALIBRATION) -> float:
+        """Return the estimated probability that the winner is right."""
+        odds = calibration.bias + calibration.logprob * self.logprob
+        odds -= calibration.penalty * sum_penalties(self.winner.signs)
+        return self.share * (1 + math.tanh(odds / 2)) / 2  # the logistic function, without overflow
+
+
+def count_votes(candidates: Sequence[Candidate], logprobs: Sequence[float]) -> Tally:
+    """Return the outcome of a vote among at least one candidate, given the log-probabilities of their completions."""
+
+    def score(candidate: Candidate) -> float:
+        return MODEL_WEIGHT * (logprobs[candidate.origin] + candidate.shift) - sum_penalties(candidate.signs)
+
+    best = max(map(score, candidates))
+
+    def weigh(candidate: Candidate) -> float:
+        return candidate.share * math.exp(score(candidate) - best)
+
+    votes: dict[object, float] = defaultdict(float)
+    for candidate in candidates:
+        votes[candidate.result] += weigh(candidate)
+    winner = max(candidates, key=lambda one: (votes[one.result], weigh(one)))
+    share = votes[winner.result] / sum(votes.values())
+    logprob = logprobs[winner.origin]
+
+    notes = []
+    rivals = [one for one in candidates if one.result != winner.result]
+    if winner.path:
+        paths = [
+            one.path for one in rivals if one.origin == winner.origin and one.path not in ("", winner.path)
+        ]
+        notes.append(f"ambiguous join: used {winner.path}, not {', nor '.join(dict.fromkeys(paths))}")
+        share = min(share, MAX_AMBIGUOUS)
+    blocked = [
+        one for one in rivals if one.problem and logprobs[one.origin] + one.shift >= logprob + winner.shift
+    ]
+    if winner.problem:
+        notes.append(winner.problem)
+        share = 0.0
+    elif blocked:
+        notes.append(f"replaces a likelier query: {blocked[0].problem}")
+        share *= MIN_SUPPORT
+    return Tally(winner, logprob + winner.shift, share, notes)
 
 
 @dataclass(frozen=True)
 class QueryVote:
-    """The `Vote` on a `question`, among queries about the tables that its `prompt` shows."""
+    """The `Vote` on a `question`, among queries about the tables that its `prompt` shows.
+
+    Unless it `is_live`, candidates read only the leading rows of large tables, and never a server.
+    """
 
     candidates: int
     schema: Schema
     question: str
     prompt: str
+    is_live: bool = True
 
     @cached_property
     def _tables(self) -> list[Table]:
@@ -81,50 +127,29 @@ class QueryVote:
         return self._vocabulary.allows(completion, has_ended)
 
     def choose(self, completions: Sequence[str], logprobs: Sequence[float]) -> tuple[int, str, float]:
-        """Return the winning completion's index, its plain SQL, and its result's share of the votes."""
-        votes: dict[object, dict[tuple[int, str], float]] = defaultdict(dict)
-        for index, sql, result, signs in self.list_candidates(completions):
-            votes[result][index, sql] = math.exp(MODEL_WEIGHT * logprobs[index] - _sum_penalties(signs))
-        if not votes:
+        """Return the result of `judge` without a model, and so without repairs."""
+        return self.judge(completions, logprobs, None)
+
+    def judge(
+        self, completions: Sequence[str], logprobs: Sequence[float], score: Scorer | None
+    ) -> tuple[int, str, float]:
+        """Return the winning completion's index, its plain SQL with any warnings as a comment, and its confidence."""
+        if not (candidates := self.list_candidates(completions, score)):
             return 0, extract_query(completions[0]), 0.0
-        winners = max(votes.values(), key=lambda weights: sum(weights.values()))
-        total = math.exp(DOUBT) + sum(sum(weights.values()) for weights in votes.values())
-        return *max(winners, key=winners.__getitem__), sum(winners.values()) / total
+        tally = count_votes(candidates, logprobs)
+        sql = tally.winner.sql
+        if tally.notes:
+            comment = printable("; ".join(tally.notes), MAX_NOTE_CHARS).replace("*", "")  # a name may hold */
+            sql = f"{sql.rstrip('; ')} /* {comment} */"
+        return tally.winner.origin, sql, tally.compute_confidence()
 
-    def list_candidates(self, completions: Sequence[str]) -> list[Candidate]:
-        """Return the distinct queries that run, and up to two repairs in a row that each fit the question better."""
-        pending = deque((index, extract_query(text), 0, math.inf) for index, text in enumerate(completions))
-        candidates: list[Candidate] = []
-        seen: set[str] = set()
-        while pending and len(seen) < MAX_CANDIDATES:
-            index, text, repairs, bound = pending.popleft()
-            query = resolve_query(self.schema, text)
-            if query.sql in seen:
-                continue
-            with suppress(SqlError, SqlglotError, RecursionError):
-                signs = self._question.count_mismatches(query)
-                if (penalty := _sum_penalties(signs)) >= bound:
-                    continue
-                seen.add(query.sql)
-                result = self._run(query.sql)
-                signs.update(guess=query.guesses, empty=not result, repair=repairs)
-                # Wrong queries agree on an empty result by accident.
-                candidates.append(Candidate(index, query.sql, result or query.sql, signs))
-                if index < REPAIRED and repairs < 2 and penalty:
-                    pending += [
-                        (index, one, repairs + 1, penalty) for one in list_repairs(self._question, text)
-                    ]
-        return candidates
-
-    def _run(self, sql: str) -> tuple[object, ...]:
-        """Return the rows in any order of columns, or none if all are blank or 0. Raises SqlError.
-
-        It reads only the leading rows of large tables, and never a live server.
-        """
-        with self.schema.open() as database:
-            rows = database.query(self.schema.limit_rows(sql), LIMITS)
-        return tuple(tuple(sorted(map(repr, row))) for row in rows) if any(map(any, rows)) else ()
-
-
-def _sum_penalties(signs: Counter[str]) -> float:
-    return sum(PENALTIES[sign] * count for sign, count in signs.items())
+    def list_candidates(self, completions: Sequence[str], score: Scorer | None = None) -> list[Candidate]:
+        """Return the distinct valid queries with their other join paths, and with a model to `score` them, repairs."""
+        try:
+            return CandidateSearch(self.schema, self._question, is_live=self.is_live).find(completions, score)
+        except DataError:
+            candidates = CandidateSearch(self.schema, self._question, is_live=False).find(completions, score)
+            return [
+                one._replace(problem="chosen on the sample, as the server was unavailable")
+                for one in candidates
+            ]

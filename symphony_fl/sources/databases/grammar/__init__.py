@@ -2,4 +2,5 @@
 
 requests.py    listings, counts, aggregates, rankings and groups of a subject
 subjects.py    a table's rows under conditions; wording.py: the words, from the model-written phrases.yaml
+business.py  further forms for business data
 """

@@ -86,6 +86,20 @@ rules:
   common: "[<one> {most} [common|frequent|popular] {g} [of|among|across all] {xs}|which {g} is [the|] {most} [common|frequent] among [the|] {xs}|<one> {g} that [the|] {most} {xs} [have|share|belong to]]"
   with measure: "[, and how many|, and the count|, along with that number|. Also give the number]"
 
+  time PERIOD: "[in|in|during] {v}"
+  event IS NULL: "[<IS NULL>|is not [yet|] {verb}|has [not|never] been {verb}]"
+  event IS NOT NULL: "[<IS NOT NULL>|is already {verb}]"
+  own: "[the|their] {c}"
+  two columns: "[has a {c} {r}|where {c} is {r}]"
+  parent: "[where {role} is {v}|has {v} as [their|] {role}]"
+  manager: "[<parent>|is [reporting to|managed by] {v}]"
+  parent column: "[<one> {c} of {v}'s {role}|<one> {c} of the {role} of [the {noun}|] {v}]"
+  parent name: "[<parent column>|[who|what] is [the {role} of {v}|{v}'s {role}]]"
+  product: "[total value|<SUM> {p} [times|multiplied by] {q}]"
+  revenue: "[revenue|total revenue|total sales|sales value|<product>]"
+  overall: "[<aggregate>|<one> {a}]"
+  measure each: "[<one> {a} <each> {g}|<one> {a} [per|by] {g}|for each {g}, <one> {a}]"
+
 # By a word of a column's name: the comparatives, then the superlatives.
 adjectives:
   age: [older, younger, oldest, youngest]

@@ -18,6 +18,7 @@ from symphony_fl.sources.databases.schema import Column, Schema
 from symphony_fl.sources.databases.shapes import NoQuery, choose
 
 Pair = tuple[str, str]
+Forms = dict[str, dict[Callable[[Subject], Pair], float]]
 
 # Probabilities that a column comes from a related table
 _P_FAR_OUTPUT = 0.15
@@ -61,7 +62,7 @@ _SMALL_TABLE_ROWS = 20
 _COUNT_ROWS = "COUNT(*)"
 
 
-def _take_outputs(
+def take_outputs(
     subject: Subject, far: float = _P_FAR_OUTPUT, counts: Sequence[int] = (1, 1, 1, 1, 2, 2, 2, 3)
 ) -> list[Column]:
     """Draw the result's columns. They may repeat those of the conditions, but rarely do."""
@@ -71,13 +72,15 @@ def _take_outputs(
     return [subject.take(lambda one: one.kind != "other", far) for _ in range(count)]
 
 
-def _select(subject: Subject, columns: Sequence[Column], *extra: str, distinct: bool = False) -> str:
+def write_select(subject: Subject, columns: Sequence[Column], *extra: str, distinct: bool = False) -> str:
+    """Return the subject's query, with the columns and then the `extra` outputs."""
     keyword = "SELECT DISTINCT" if distinct else "SELECT"
     outputs = ", ".join([*map(subject.refer, columns), *extra])
     return f"{keyword} {outputs} {subject.to_sql()}"
 
 
-def _ask(subject: Subject, rule: str, columns: Sequence[Column] = (), **slots: str) -> str:
+def write_question(subject: Subject, rule: str, columns: Sequence[Column] = (), **slots: str) -> str:
+    """Return a question about the subject and the columns, by a rule of phrases.yaml."""
     names = list(map(subject.name, columns))
     words = {"c": join_words(names), "cs": join_words(list(map(pluralize, names)))}
     return subject.wording.fill(rule, **subject.list_slots() | words | slots)
@@ -90,7 +93,7 @@ def _is_label(subject: Subject, columns: Sequence[Column]) -> bool:
     return is_label and subject.wording.flip(_P_IMPLICIT_LABEL)
 
 
-def _is_category(column: Column) -> bool:
+def is_category(column: Column) -> bool:
     """Return whether values repeat. In a small table, any text but a name may."""
     distinct = len(set(column.cells))
     rows = len(column.cells)
@@ -109,20 +112,20 @@ def _list(subject: Subject, counts: Sequence[int] = (0,), condition: str = "") -
         subject.conditions.append(getattr(subject, condition)())
     subject.restrict(*counts)
     if wording.flip(_P_SELECT_STAR) and all(column.table == subject.table for column in subject.used):
-        return _ask(subject, "list everything"), _select(subject, [], "*")
+        return write_question(subject, "list everything"), write_select(subject, [], "*")
 
     if subject.conditions:
-        columns = _take_outputs(subject)
+        columns = take_outputs(subject)
         rule = "list some"
     else:
-        columns = _take_outputs(subject, _P_FAR_UNFILTERED_OUTPUT, counts=(1, 2, 2, 2, 3, 4))
+        columns = take_outputs(subject, _P_FAR_UNFILTERED_OUTPUT, counts=(1, 2, 2, 2, 3, 4))
         rule = "list all"
     distinct = wording.flip(_P_DISTINCT_ONE_COLUMN if len(columns) == 1 else _P_DISTINCT_SEVERAL_COLUMNS)
     if _is_label(subject, columns):
         rule = "list names"
     if distinct:
         rule = "list distinct"
-    return _ask(subject, rule, columns), _select(subject, columns, distinct=distinct)
+    return write_question(subject, rule, columns), write_select(subject, columns, distinct=distinct)
 
 
 def _look_up(subject: Subject) -> Pair:
@@ -130,9 +133,9 @@ def _look_up(subject: Subject) -> Pair:
     subject.may_repeat = True
     name = subject.take(is_name)
     subject.conditions.append(subject.equate(name))
-    columns = _take_outputs(subject, _P_FAR_LOOKUP_OUTPUT)
+    columns = take_outputs(subject, _P_FAR_LOOKUP_OUTPUT)
     value = subject.wording.spell(subject.get_cell(name))
-    return _ask(subject, "list value", columns, v=value), _select(subject, columns)
+    return write_question(subject, "list value", columns, v=value), write_select(subject, columns)
 
 
 def _count(subject: Subject) -> Pair:
@@ -140,9 +143,11 @@ def _count(subject: Subject) -> Pair:
     wording = subject.wording
     if wording.flip(_P_COUNT_DISTINCT):
         subject.restrict(0, 0, 0, 1)
-        column = subject.take(_is_category)
-        question = _ask(subject, "count distinct" if subject.conditions else "count kinds", [column])
-        return question, _select(subject, [], f"COUNT(DISTINCT {subject.refer(column)})")
+        column = subject.take(is_category)
+        question = write_question(
+            subject, "count distinct" if subject.conditions else "count kinds", [column]
+        )
+        return question, write_select(subject, [], f"COUNT(DISTINCT {subject.refer(column)})")
 
     if wording.flip(_P_COUNT_BY_OWNER):
         name = subject.take(is_name, far=1.0)
@@ -150,7 +155,9 @@ def _count(subject: Subject) -> Pair:
             subject.conditions.append(subject.equate(name))
             value = wording.spell(subject.get_cell(name))
             owner = wording.name_table(name.table)
-            return _ask(subject, "count value", v=value, owner=owner), _select(subject, [], _COUNT_ROWS)
+            return write_question(subject, "count value", v=value, owner=owner), write_select(
+                subject, [], _COUNT_ROWS
+            )
 
     subject = Subject(wording, subject.table)  # without the column and the join of an unsuitable owner
     if wording.flip(_P_COUNT_WITH_SUBQUERY):
@@ -159,10 +166,10 @@ def _count(subject: Subject) -> Pair:
     else:
         subject.restrict(0, 0, 1, 1, 1, 1, 2)
     rule = "count some" if subject.conditions else "count"
-    return _ask(subject, rule), _select(subject, [], _COUNT_ROWS)
+    return write_question(subject, rule), write_select(subject, [], _COUNT_ROWS)
 
 
-def _draw_measures(subject: Subject, counts: Sequence[int], table: str = "") -> tuple[str, list[str]]:
+def draw_measures(subject: Subject, counts: Sequence[int], table: str = "") -> tuple[str, list[str]]:
     """Draw aggregates of one column or of several, as words and as SQL."""
     wording = subject.wording
     take_number = partial(subject.take, lambda one: one.kind == "number", table=table)
@@ -183,12 +190,13 @@ def _draw_measures(subject: Subject, counts: Sequence[int], table: str = "") -> 
 
 def _aggregate(subject: Subject) -> Pair:
     """Draw aggregates without groups."""
-    words, outputs = _draw_measures(subject, counts=(1, 1, 1, 1, 2, 2, 3))
+    words, outputs = draw_measures(subject, counts=(1, 1, 1, 1, 2, 2, 3))
     subject.restrict(0, 0, 1, 1, 1, 2)
-    return _ask(subject, "aggregate", a=words), _select(subject, [], *outputs)
+    return write_question(subject, "aggregate", a=words), write_select(subject, [], *outputs)
 
 
-def _order(key: str, direction: str, limit: int = 0) -> str:
+def write_order(key: str, direction: str, limit: int = 0) -> str:
+    """Return an ORDER BY with any LIMIT, after a space."""
     clause = f" ORDER BY {key}"
     if direction == "DESC":
         clause += " DESC"
@@ -211,7 +219,7 @@ def _sort(subject: Subject) -> Pair:
     wording = subject.wording
     direction = choose(subject.rng, ["ASC", "DESC"])
     subject.restrict(0, 0, 0, 0, 1)
-    columns = _take_outputs(subject)
+    columns = take_outputs(subject)
     if wording.flip(_P_SORT_BY_OUTPUT):
         key = choose(subject.rng, columns)
     else:
@@ -223,8 +231,8 @@ def _sort(subject: Subject) -> Pair:
     if superlatives and wording.flip(_P_SORT_ADJECTIVES):
         first, last = map(wording.expand, superlatives)
         words = f"{wording.fill('sorted')} from the {first} to the {last}"
-    question = f"{_ask(subject, 'list', columns)} {words}"
-    return question, _select(subject, columns) + _order(subject.refer(key), direction)
+    question = f"{write_question(subject, 'list', columns)} {words}"
+    return question, write_select(subject, columns) + write_order(subject.refer(key), direction)
 
 
 def _rank(subject: Subject) -> Pair:
@@ -236,7 +244,7 @@ def _rank(subject: Subject) -> Pair:
     direction = choose(subject.rng, ["DESC", "DESC", "ASC"])
     limit = choose(subject.rng, [1] * 14 + [2, 3, 3, 5, 10])
     subject.restrict(0, 0, 0, 1)
-    columns = _take_outputs(subject)
+    columns = take_outputs(subject)
 
     is_time = key.kind != "number"
     is_own = key.table == subject.table
@@ -252,8 +260,8 @@ def _rank(subject: Subject) -> Pair:
     elif is_own and is_time and not find_entry("verbs", key) and wording.flip(_P_TOP_TIME):
         rule = "top adjective"
         best = wording.fill(extreme)
-    question = _ask(subject, rule, columns, best=best, n=wording.spell(limit), o=subject.name(key))
-    return question, _select(subject, columns) + _order(subject.refer(key), direction, limit)
+    question = write_question(subject, rule, columns, best=best, n=wording.spell(limit), o=subject.name(key))
+    return question, write_select(subject, columns) + write_order(subject.refer(key), direction, limit)
 
 
 def _limit_groups(subject: Subject, measure: str, words: str) -> Pair:
@@ -298,7 +306,7 @@ def _show_measure(wording: Wording, measure: str, probability: float) -> tuple[s
 def _group(subject: Subject, form: str) -> Pair:
     """Draw a measure per value of a column: for `each` value, the `top` one, or those `having` some bound."""
     wording = subject.wording
-    key = subject.take(_is_category, _P_FAR_GROUP_KEY)
+    key = subject.take(is_category, _P_FAR_GROUP_KEY)
     name = subject.name(key)
     slots = {"g": name, "gs": pluralize(name)}
     subject.restrict(0, 0, 0, 0, 1)
@@ -311,27 +319,27 @@ def _group(subject: Subject, form: str) -> Pair:
         words = rows
         measures = [_COUNT_ROWS]
     else:
-        words, measures = _draw_measures(subject, counts=(1, 1, 2) if form == "each" else (1,))
+        words, measures = draw_measures(subject, counts=(1, 1, 2) if form == "each" else (1,))
         if subject.conditions or wording.flip(_P_AMONG):
             among = f" among {rows}"
 
     if form == "each":
-        question = _ask(subject, "group count" if is_count else "group", (), a=words, **slots)
-        return question, _select(subject, [key], *measures) + group_by
+        question = write_question(subject, "group count" if is_count else "group", (), a=words, **slots)
+        return question, write_select(subject, [key], *measures) + group_by
     (measure,) = measures
     if form == "having":
         bound, clause = _limit_groups(subject, measure, words)
         question = wording.fill("having", r=bound, **slots) + among
     else:
         direction = choose(subject.rng, ["DESC"] * 4 + ["ASC"])
-        clause = _order(measure, direction, limit=1)
+        clause = write_order(measure, direction, limit=1)
         best = _name_extreme(wording, direction, is_count)
         question = wording.fill("top name", x=name, best=f"{best} {words}") + among
         if is_count and wording.flip(_P_MOST_COMMON):
             most = "most" if direction == "DESC" else "least"
             question = wording.fill("common", g=name, xs=rows, most=most)
     ending, shown = _show_measure(wording, measure, _P_SHOW_GROUP_MEASURE)
-    return question + ending, _select(subject, [key], *shown) + group_by + clause
+    return question + ending, write_select(subject, [key], *shown) + group_by + clause
 
 
 def _group_related(subject: Subject, form: str) -> Pair:
@@ -340,34 +348,36 @@ def _group_related(subject: Subject, form: str) -> Pair:
     table = choose(subject.rng, subject.list_related(to_many=True))
     subject.join(table)
     subject.restrict(0, 0, 0, 0, 0, 0, 0, 1)
-    columns = _take_outputs(subject, far=0.0)
+    columns = take_outputs(subject, far=0.0)
 
     is_count = wording.flip(_P_COUNT_RELATED)
-    rows = pluralize(wording.name_table(table))
+    rows = wording.name_rows(wording.name_table(table))
     if table in subject.roles:
         rows += f" as {subject.roles[table]}"
     if is_count:
         words = rows
         measure = _COUNT_ROWS
     else:
-        words, (measure,) = _draw_measures(subject, counts=(1,), table=table)
+        words, (measure,) = draw_measures(subject, counts=(1,), table=table)
     link = choose(subject.rng, [one for one in subject.schema.links if one.parent == subject.table])
     group_by = f" GROUP BY {', '.join(map(quote_name, link.targets))}"
 
     if form == "each":
-        question = _ask(subject, "group entity", columns, a=f"number of {rows}" if is_count else words)
+        question = write_question(
+            subject, "group entity", columns, a=f"number of {rows}" if is_count else words
+        )
         if is_count and _is_label(subject, columns):
             singular = subject.describe(plural=False)
             question = wording.fill("group count", xs=rows, g=singular, gs=subject.describe())
-        return question, _select(subject, columns, measure) + group_by
+        return question, write_select(subject, columns, measure) + group_by
     if form == "having":
         bound, clause = _limit_groups(subject, measure, words)
         rule = "having" if _is_label(subject, columns) else "having entity"
-        question = _ask(subject, rule, columns, r=bound, gs=subject.describe())
+        question = write_question(subject, rule, columns, r=bound, gs=subject.describe())
     else:
         direction = choose(subject.rng, ["DESC"] * 5 + ["ASC"])
         limit = choose(subject.rng, [1] * 12 + [3, 5])
-        clause = _order(measure, direction, limit)
+        clause = write_order(measure, direction, limit)
         best = _name_extreme(wording, direction, is_count)
         if limit > 1:
             rule = "top few"
@@ -375,9 +385,9 @@ def _group_related(subject: Subject, form: str) -> Pair:
             rule = "top name"
         else:
             rule = "top"
-        question = _ask(subject, rule, columns, best=f"{best} {words}", n=wording.spell(limit))
+        question = write_question(subject, rule, columns, best=f"{best} {words}", n=wording.spell(limit))
     ending, shown = _show_measure(wording, measure, _P_SHOW_RELATED_MEASURE)
-    return question + ending, _select(subject, columns, *shown) + group_by + clause
+    return question + ending, write_select(subject, columns, *shown) + group_by + clause
 
 
 def _intersect(subject: Subject) -> Pair:
@@ -385,10 +395,10 @@ def _intersect(subject: Subject) -> Pair:
     if subject.wording.flip(_P_INTERSECT_RELATED):
         table = choose(subject.rng, subject.list_related(to_many=True))
         subject.conditions.append(subject.offer("AND", table))
-        columns = _take_outputs(subject, far=0.0)
-        return _ask(subject, "list", columns), _select(subject, columns)
+        columns = take_outputs(subject, far=0.0)
+        return write_question(subject, "list", columns), write_select(subject, columns)
 
-    key = subject.take(_is_category, _P_FAR_INTERSECTION_KEY)
+    key = subject.take(is_category, _P_FAR_INTERSECTION_KEY)
     column = subject.take(lambda one: one.kind in ("text", "year", "number"))
     phrases = []
     queries = []
@@ -398,21 +408,21 @@ def _intersect(subject: Subject) -> Pair:
         else:
             subject.conditions = [subject.compare(column, operator)]
         phrases.append(subject.describe())
-        queries.append(_select(subject, [key]))
+        queries.append(write_select(subject, [key]))
     if queries[0] == queries[1]:
         raise NoQuery
-    return _ask(subject, "both", [key], xs=phrases[0], ys=phrases[1]), " INTERSECT ".join(queries)
+    return write_question(subject, "both", [key], xs=phrases[0], ys=phrases[1]), " INTERSECT ".join(queries)
 
 
 def _subtract(subject: Subject) -> Pair:
     """Draw the values that no row under a condition has."""
-    key = subject.take(_is_category)
-    whole = _select(subject, [key])
+    key = subject.take(is_category)
+    whole = write_select(subject, [key])
     subject.restrict(1)
-    return _ask(subject, "except", [key]), f"{whole} EXCEPT {_select(subject, [key])}"
+    return write_question(subject, "except", [key]), f"{whole} EXCEPT {write_select(subject, [key])}"
 
 
-FORMS: dict[str, dict[Callable[[Subject], Pair], float]] = {
+FORMS: Forms = {
     "lookup": {_list: 7, _look_up: 3},
     "filters": {partial(_list, counts=(1, 1, 1, 2)): 14, partial(_list, condition="exclude"): 1},
     "comparison": {
@@ -439,10 +449,12 @@ FORMS: dict[str, dict[Callable[[Subject], Pair], float]] = {
 """The forms of each shape, with their weights: roughly the percentages of people's questions about linked tables."""
 
 
-def compose_request(schema: Schema, table: str, shape: str, rng: np.random.Generator) -> Pair:
+def compose_request(
+    schema: Schema, table: str, shape: str, rng: np.random.Generator, forms: Forms = FORMS
+) -> Pair:
     """Draw a question of a shape about a table, and its query in the short form. Raises NoQuery."""
     wording = Wording(schema, rng)
-    weights = np.array(list(FORMS[shape].values()))
-    form = list(FORMS[shape])[rng.choice(len(weights), p=weights / weights.sum())]
+    weights = np.array(list(forms[shape].values()))
+    form = list(forms[shape])[rng.choice(len(weights), p=weights / weights.sum())]
     question, query = form(Subject(wording, table))
     return wording.finish(question), query

@@ -8,9 +8,10 @@ from itertools import pairwise
 from typing import NamedTuple
 
 from symphony_fl.learning.executors.sql_functions import Cell
-from symphony_fl.sources.databases.grammar.wording import Wording, find_entry, pluralize
+from symphony_fl.sources.databases.grammar.wording import Wording, find_entry
 from symphony_fl.sources.databases.names import is_label_column, quote_cell, quote_name, spell_name
 from symphony_fl.sources.databases.resolver import find_column, find_paths, list_links
+from symphony_fl.sources.databases.routes import find_plausible_paths
 from symphony_fl.sources.databases.schema import Column, is_nameable
 from symphony_fl.sources.databases.shapes import NoQuery, choose
 
@@ -25,6 +26,7 @@ _PREDICATES = {"is": "[are|were]", "pre": "are", "has": "[have|have|had]", "lack
 _PLURAL_VERBS = {"be": "are", "have": "have", "do": "do"}
 _SINGULAR_VERBS = {"be": "is", "have": "has", "do": "does"}
 _FLAG_SPELLINGS = ({"t", "f"}, {"y", "n"}, {"yes", "no"}, {"true", "false"})
+_RELATED_HOPS = 3
 _SECOND_VALUE_ROWS = 50  # after the subject's row, from which a second value comes
 _BOUND_ROWS = 200  # likewise, for the bound of a comparison
 
@@ -77,6 +79,8 @@ class Subject:
         self.may_repeat = may_repeat
         self.row = int(self.rng.integers(2**31))  # its cells meet the equalities
         self.paths = find_paths(self.schema, (table,))
+        if self.schema.reading.asks_business:
+            self.paths = find_plausible_paths(self.schema, table, _RELATED_HOPS)
         self.used: list[Column] = []
         self.conditions: list[Condition] = []
         self.connective = "AND"
@@ -232,7 +236,7 @@ class Subject:
         elif column.has_times:
             name = f"date({name})"
         cells.sort(key=lambda cell: cell or 0)
-        words = self._phrase_range(column, relation, " and ".join(map(self.wording.spell, cells)))
+        words = self.phrase_range(column, relation, " and ".join(map(self.wording.spell, cells)))
         return Condition(f"{name} {operator} {' AND '.join(map(quote_cell, cells))}", words)
 
     def compare_rows(self) -> Condition:
@@ -251,7 +255,7 @@ class Subject:
                 quantifier = "every" if (operator, function) in ((">", "MAX"), ("<", "MIN")) else "some"
                 bound = f"{quantifier} {others.describe(plural=False)}"
         sql = f"{self.refer(column)} {operator} (SELECT {function}({self.refer(column)}) {others.to_sql()})"
-        return Condition(sql, self._phrase_range(column, operator, bound))
+        return Condition(sql, self.phrase_range(column, operator, bound))
 
     def relate(self) -> Condition:
         """Draw the absence or presence of related rows, which have conditions of their own."""
@@ -266,7 +270,7 @@ class Subject:
 
     def describe(self, plural: bool = True) -> str:
         """Return the noun phrase."""
-        noun = pluralize(self.noun) if plural else self.noun
+        noun = self.wording.name_rows(self.noun) if plural else self.noun
         verbs = _PLURAL_VERBS if plural else _SINGULAR_VERBS
         parts = []
         for condition in self.conditions:
@@ -292,7 +296,7 @@ class Subject:
         do = f" {self.connective.lower()} ".join(verbs) or "are there"
         return {
             "noun": self.noun,
-            "nouns": pluralize(self.noun),
+            "nouns": self.wording.name_rows(self.noun),
             "x": self.describe(plural=False),
             "xs": self.describe(),
             "do": do,
@@ -322,7 +326,7 @@ class Subject:
         if column.table == self.table and is_label_column(column.table, column.name):
             return self.wording.fill("named", c=self.name(column), v=value)
         if column.kind == "year" and self.wording.flip(_P_YEAR_AS_TIME):
-            return self._phrase_range(column, "YEAR", value)
+            return self.phrase_range(column, "YEAR", value)
         is_telling = (
             column.kind == "text" and re.search(r"[^\W\d]{3}", value) and column.table not in self.roles
         )
@@ -331,7 +335,7 @@ class Subject:
         rule = "equal number" if column.kind == "number" else "equal"
         return self._attach(column, lambda name: self.wording.fill(rule, c=name, v=value))
 
-    def _phrase_range(self, column: Column, operator: str, value: str) -> str:
+    def phrase_range(self, column: Column, operator: str, value: str) -> str:
         """Return the words of a comparison, such as `is older than 30`."""
         wording = self.wording
         adjectives = find_entry("adjectives", column)

@@ -8,6 +8,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+import inflection
 import numpy as np
 import yaml
 
@@ -17,6 +18,9 @@ from symphony_fl.sources.databases.schema import Column, Schema
 from symphony_fl.sources.databases.shapes import choose
 
 NUMBERS = "zero one two three four five six seven eight nine ten".split()
+MONTHS = "january february march april may june july august september october november december".split()
+# Endings of the plurals that `inflection` gets right. It makes `drife` of `drives`, and `datum` of `data`.
+_IRREGULAR = ("people", "children", "smen", "women", "uses", "yses", "oses", "zzes", "oes", "ices", "elves")
 _FILLERS = {"ref", "tbl", "dim", "fact", "data", "list", "info", "table"}  # in the names of tables
 _SUFFIXES = {"name", "code", "number", "address", "amount"}  # that people leave out
 _CHOICE = re.compile(r"\[([^][]*)\]")
@@ -82,12 +86,20 @@ class Wording:
     def name_table(self, table: str) -> str:
         """Return a singular noun for a table's rows."""
         words = _split_table(table)
+        if self.schema.reading.asks_business and table.lower().endswith(_IRREGULAR):
+            words[-1] = inflection.singularize(spell_name(table).split()[-1])
         words = [word for word in words if word not in _FILLERS] or words
         others = [_split_table(other) for other in self.schema.groups[table] if other != table]
         for prefix in (other[0] for other in others if len(other) == len(words) == 1):  # as in `orderline`
             if words[0].startswith(prefix) and len(words[0]) > len(prefix) + 3:
                 words = [prefix, words[0].removeprefix(prefix)]
         return self._vary(words, others)
+
+    def name_rows(self, noun: str) -> str:
+        """Return the plural of a table's noun."""
+        if self.schema.reading.asks_business and (plural := inflection.pluralize(noun)).endswith(_IRREGULAR):
+            return plural
+        return pluralize(noun)
 
     def name_column(self, column: Column) -> str:
         """Return words for a column, usually without its table's name."""
