@@ -231,14 +231,19 @@ class Recorder:
 
     def round_finished(self, round: int) -> None:
         """Record the round's bytes and log the network's metrics. Round 0 is the agents' starting point."""
-        self.book_bytes(round)
+        self._record_bytes(round, more=False)
         self.log_figures(round)
+        self.record_server(round)  # last: a resumed run repeats a round that lacks this event
 
     def book_bytes(self, round: int, more: bool = False) -> None:
         """Record the bytes counted since the last call as the round's, with the server's time and memory.
 
         With `more`, add them to those already recorded for it.
         """
+        self._record_bytes(round, more)
+        self.record_server(round)
+
+    def _record_bytes(self, round: int, more: bool) -> None:
         for agent, counts in sorted(self._bytes.items()):
             if more:
                 for name, size in self.history.metrics("bytes", round, agent).items():
@@ -246,7 +251,6 @@ class Recorder:
             self.history.add(Event("bytes", round, agent, dict(counts)))
             self._tracker.agent(agent, round, counts)
         self._bytes.clear()
-        self.record_server(round)
 
     def record_server(self, round: int) -> None:
         """Record the server's time and memory at the end of a round."""

@@ -225,7 +225,7 @@ def _drive_rounds(grid: Grid, run: Run, roster: Roster, recorder: Recorder) -> N
     finished = _count_finished_rounds(recipe, roster, history)
     if finished:
         log(INFO, "symphony: resuming after round %d", finished)
-    elif 0 not in history.rounds("evaluate"):  # a run killed in its first round has it already
+    elif _lacks_first_evaluation(roster, history):
         _evaluate_start(grid, roster, recorder, config, recipe)
         if recorder.first_failure and not history.rounds("evaluate"):
             raise NoEvaluationError(f"every evaluation before round 1 failed; {recorder.first_failure}")
@@ -274,15 +274,26 @@ def _count_finished_rounds(recipe: Recipe, roster: Roster, history: History) -> 
     """Return the number of rounds that the network has finished.
 
     With a round barrier, that is the slowest agent's round, but at least the round before the newest recorded
-    one, because absent agents missed those. Without a barrier it is the mean of the recorded rounds. In a
+    one, because absent agents missed those. A round whose recording was cut short does not count: agents repeat
+    their stored reports. Without a barrier it is the mean of the recorded rounds. In a
     centralized run it is the trainer's step.
     """
     if is_centralized(recipe):
         return roster.members()[TRAINER].round
     if not recipe.asynchronous:
         recorded = max(history.rounds("train"), default=0)
-        return max(min(member.round for member in roster.members()), recorded - 1)
+        slowest = min(member.round for member in roster.members())
+        if max(history.rounds("server"), default=slowest) == slowest - 1:
+            slowest -= 1
+        return max(slowest, recorded - 1)
     return sum(map(len, history.own_rounds().values())) // recipe.agents
+
+
+def _lacks_first_evaluation(roster: Roster, history: History) -> bool:
+    """Return whether round 0 is unrecorded, or incomplete while the agents still hold their initial adapters."""
+    if 0 not in history.rounds("evaluate"):
+        return True
+    return not history.rounds("server") and not any(member.round for member in roster.members())
 
 
 def _evaluate_start(

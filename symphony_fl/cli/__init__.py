@@ -3,7 +3,7 @@
 main.py              the list of commands, and error handling; __main__.py: `python -m symphony_fl.cli`
 runs.py              commands that start runs; results.py: that read results; devices.py: of devices and networks
 members.py           commands that start, invite, list and revoke the members of a network
-comparisons.py       runs of several recipes and seeds
+comparisons.py       runs of several recipes and seeds; data_comparison.py: of the strategies on a user's data
 train.py             a run from a dataset and a model name; peers.py: the same with invited devices
 recipes.py           commands about recipes and their options; data.py: real data for them
 adapters.py          chat, eval and export; predict.py: answers for a whole table

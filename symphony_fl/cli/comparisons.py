@@ -23,6 +23,21 @@ from symphony_fl.cli.arguments import (
     write_result,
 )
 from symphony_fl.cli.runs import _load_checked
+from symphony_fl.cli.train import (
+    Agents,
+    AnswerColumn,
+    Environment,
+    MetricName,
+    PartitionMethod,
+    PromptColumn,
+    PromptTemplate,
+    Rewards,
+    Rounds,
+    TestData,
+    Tools,
+    add_flag,
+    split_words,
+)
 
 if TYPE_CHECKING:
     from symphony_fl.config.options import Recipe
@@ -43,8 +58,8 @@ def compare(
     words: Annotated[
         list[str] | None,
         typer.Argument(
-            metavar="[RECIPE|key=value]...",
-            help="Recipes, and overrides that apply to all of them.",
+            metavar="[RECIPE|DATA|key=value]...",
+            help="Recipes, or with --model a dataset; and overrides that apply to all runs.",
             show_default=False,
             autocompletion=complete_word,
         ),
@@ -67,12 +82,58 @@ def compare(
     experiment: StoreExperiment = EXPERIMENT,
     out: PageFile = None,
     rates: Rates = None,
+    model: Annotated[
+        str,
+        typer.Option(
+            metavar="NAME", help="Compare gossip, FedAvg, agents alone and a pooled learner on DATA."
+        ),
+    ] = "",
+    test: TestData = "",
+    agents: Agents = None,
+    partition: PartitionMethod = None,
+    prompt: PromptColumn = "",
+    answer: AnswerColumn = "",
+    template: PromptTemplate = "",
+    metric: MetricName = "",
+    reward: Rewards = None,
+    env: Environment = "",
+    tools: Tools = None,
+    rounds: Rounds = None,
 ) -> int:
-    """Run several recipes and seeds in sequence and compare the results."""
+    """Compare several recipes, or with --model the strategies on your data."""
     from symphony_fl.config.recipe import RecipeError, check_common
 
-    names = [word for word in words or () if "=" not in word]
-    settings = [word for word in words or () if "=" in word]
+    words = list(words or ())
+    add_flag(words, "--rounds", "rounds", rounds)
+    add_flag(words, "--agents", "agents", agents)
+    options = {
+        "test": test,
+        "prompt": prompt,
+        "answer": answer,
+        "template": template,
+        "metric": metric,
+        "rewards": reward,
+        "env": env,
+        "tools": tools,
+    }
+    if model:
+        if from_mlflow or out or rates:
+            raise RecipeError("--model: cannot be combined with --from-mlflow, --out or --rates")
+        from symphony_fl.cli.data_comparison import compare_on_data
+        from symphony_fl.cli.watched import runtime_of
+        from symphony_fl.training.arguments import TrainRequest
+
+        data, overrides = split_words(words)
+        if uri:
+            overrides.append(f"tracking.uri={uri}")
+        if experiment != EXPERIMENT:
+            overrides.append(f"tracking.experiment={experiment}")
+        request = TrainRequest(data, model, None, partition, options, overrides)
+        return compare_on_data(request, seeds or [0], runtime_of(in_process), json_file)
+    if partition or any(options.values()) or any(map(_is_data_file, words)):
+        raise RecipeError("compare: data and its options need --model NAME")
+    names = [word for word in words if "=" not in word]
+    settings = [word for word in words if "=" in word]
     if out and not from_mlflow:
         raise RecipeError(f"--out {out}: needs --from-mlflow")
     if rates and from_mlflow:
@@ -107,6 +168,18 @@ def compare(
         write_result(json_file, {"runs": rows})  # save after each run, in case a later one fails
     print(comparison_table(rows) + f"\n\n  run {ways(rows)}")
     return 0 if all(row["status"] == "completed" for row in rows) else 1
+
+
+def _is_data_file(word: str) -> bool:
+    """Return whether an argument names a table or a database, which no recipe is."""
+    return "=" not in word and Path(word).suffix.lower() in (
+        ".csv",
+        ".tsv",
+        ".jsonl",
+        ".parquet",
+        ".xlsx",
+        ".sqlite",
+    )
 
 
 def frontier(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Annotated
@@ -13,6 +14,71 @@ import typer
 from symphony_fl.cli.arguments import InProcess, OnNetwork, ResultFile, check_folder
 from symphony_fl.cli.devices import Announce, DeviceDirectory, Direct, PrivacyUnit
 from symphony_fl.cli.runs import _check_place, _run_one
+
+TestData = Annotated[
+    str, typer.Option(metavar="FILE", help="Test data. Default: a tenth of DATA, or with --epsilon none.")
+]
+Agents = Annotated[
+    int | None, typer.Option(min=1, metavar="N", help="Number of agents. Default: 4, or one per file.")
+]
+PartitionMethod = Annotated[
+    str | None,
+    typer.Option(metavar="METHOD", help="iid (default), dirichlet:ALPHA, column:NAME or none."),
+]
+PromptColumn = Annotated[
+    str,
+    typer.Option(metavar="COLUMN", help="Prompt column, or text column with --documents. Default: inferred."),
+]
+AnswerColumn = Annotated[str, typer.Option(metavar="COLUMN", help="Answer column. Default: inferred.")]
+PromptTemplate = Annotated[
+    str, typer.Option(metavar="TEXT", help="Prompt template over columns, such as 'Summarize: {text}'.")
+]
+MetricName = Annotated[
+    str,
+    typer.Option(
+        metavar="NAME",
+        help="exact, match, numeric, f1, contains, math, python, json, tool_calls, set or reward. "
+        "Default: inferred.",
+    ),
+]
+Rewards = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="FILE:FUNCTION",
+        help="TRL or verl reward as FILE.py:NAME or MODULE:NAME, or a classifier as model:NAME[:LABEL]. "
+        "Repeat for several.",
+    ),
+]
+Environment = Annotated[
+    str,
+    typer.Option(
+        metavar="FILE:CLASS",
+        help="Environment whose methods are tools, as in TRL. It may generate the tasks.",
+    ),
+]
+Tools = Annotated[
+    list[str] | None,
+    typer.Option(
+        metavar="FILE",
+        help="Python tools, or JSON of MCP servers or schemas. Without DATA, the model writes the tasks. Repeatable.",
+    ),
+]
+Rounds = Annotated[int | None, typer.Option(min=1, metavar="N", help="Rounds of training and exchange.")]
+
+
+def split_words(words: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Return the sources and the `key=value` overrides among a command's arguments."""
+    overrides = [word for word in words if re.match(r"[\w.]+=", word) and not os.path.exists(word)]
+    return [word for word in words if word not in overrides], overrides
+
+
+def add_flag(overrides: list[str], flag: str, key: str, value: float | None) -> None:
+    """Append the override that a flag stands for, if it is given. Raises BadParameter if the key is given too."""
+    if value is None:
+        return
+    if any(word.startswith(f"{key}=") for word in overrides):
+        raise typer.BadParameter(f"sets {key}, which is also given; remove one", param_hint=flag)
+    overrides.append(f"{key}={value}")
 
 
 def train(
@@ -30,42 +96,14 @@ def train(
             metavar="NAME", help="Hub name or folder of a causal language model. Optional with --from."
         ),
     ] = "",
-    test: Annotated[
-        str, typer.Option(metavar="FILE", help="Test data. Default: a tenth of DATA, or with --epsilon none.")
-    ] = "",
-    agents: Annotated[
-        int | None, typer.Option(min=1, metavar="N", help="Number of agents. Default: 4, or one per file.")
-    ] = None,
-    partition: Annotated[
-        str | None,
-        typer.Option(metavar="METHOD", help="iid (default), dirichlet:ALPHA, column:NAME or none."),
-    ] = None,
-    prompt: Annotated[
-        str,
-        typer.Option(
-            metavar="COLUMN", help="Prompt column, or text column with --documents. Default: inferred."
-        ),
-    ] = "",
-    answer: Annotated[str, typer.Option(metavar="COLUMN", help="Answer column. Default: inferred.")] = "",
-    template: Annotated[
-        str, typer.Option(metavar="TEXT", help="Prompt template over columns, such as 'Summarize: {text}'.")
-    ] = "",
-    metric: Annotated[
-        str,
-        typer.Option(
-            metavar="NAME",
-            help="exact, match, numeric, f1, contains, math, python, json, tool_calls, set or reward. "
-            "Default: inferred.",
-        ),
-    ] = "",
-    reward: Annotated[
-        list[str] | None,
-        typer.Option(
-            metavar="FILE:FUNCTION",
-            help="TRL or verl reward as FILE.py:NAME or MODULE:NAME, or a classifier as model:NAME[:LABEL]. "
-            "Repeat for several.",
-        ),
-    ] = None,
+    test: TestData = "",
+    agents: Agents = None,
+    partition: PartitionMethod = None,
+    prompt: PromptColumn = "",
+    answer: AnswerColumn = "",
+    template: PromptTemplate = "",
+    metric: MetricName = "",
+    reward: Rewards = None,
     split: Annotated[
         str, typer.Option(metavar="NAME", help="Split of a folder or hub dataset. Default: train.")
     ] = "",
@@ -108,12 +146,10 @@ def train(
         str,
         typer.Option(
             metavar="MODEL",
-            help="Writer of a database's questions: self, a chat model or URL#MODEL. Default: templates.",
+            help="Writer of questions or requests: self (default for tools), a chat model or URL#MODEL.",
         ),
     ] = "",
-    rounds: Annotated[
-        int | None, typer.Option(min=1, metavar="N", help="Rounds of training and exchange.")
-    ] = None,
+    rounds: Rounds = None,
     learning_rate: Annotated[
         float | None,
         typer.Option("--learning-rate", metavar="RATE", help="Default: by the data and the model's size."),
@@ -134,17 +170,8 @@ def train(
     device: DeviceDirectory = None,
     direct: Direct = "",
     announce: Announce = "",
-    env: Annotated[
-        str,
-        typer.Option(
-            metavar="FILE:CLASS",
-            help="Environment whose methods are tools, as in TRL. It may generate the tasks.",
-        ),
-    ] = "",
-    tools: Annotated[
-        list[str] | None,
-        typer.Option(metavar="FILE", help="Python file of tools, or a JSON file of MCP servers. Repeatable."),
-    ] = None,
+    env: Environment = "",
+    tools: Tools = None,
     epsilon: Annotated[
         float | None,
         typer.Option(
@@ -197,18 +224,11 @@ def train(
     folder = None if run_dir is None else Path(run_dir).expanduser().resolve()
     if folder is not None and not peers:
         check_new_folder(folder)
-    overrides = [word for word in words if re.match(r"[\w.]+=", word) and not os.path.exists(word)]
-    data = [word for word in words if word not in overrides]
-    for flag, key, value in (
-        ("--rounds", "rounds", rounds),
-        ("--learning-rate", "learner.learning_rate", learning_rate),
-        ("--rank", "adapter.rank", rank),
-        ("--max-new-tokens", "learner.max_new_tokens", max_new_tokens),
-    ):
-        if value is not None:
-            if any(word.startswith(f"{key}=") for word in overrides):
-                raise typer.BadParameter(f"sets {key}, which is also given; remove one", param_hint=flag)
-            overrides.append(f"{key}={value}")
+    data, overrides = split_words(words)
+    add_flag(overrides, "--rounds", "rounds", rounds)
+    add_flag(overrides, "--learning-rate", "learner.learning_rate", learning_rate)
+    add_flag(overrides, "--rank", "adapter.rank", rank)
+    add_flag(overrides, "--max-new-tokens", "learner.max_new_tokens", max_new_tokens)
     overrides = add_privacy_overrides(overrides, epsilon, privacy_unit or "", audit=audit)
     if max_new_tokens is not None:  # the dataset's own limit would cap it
         overrides.insert(0, f"tasks.rows.max_new_tokens={max_new_tokens}")

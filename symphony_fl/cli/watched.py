@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -84,10 +84,13 @@ def _run_on_network(network: str, recipe: Recipe, folder: Path, shown: Display) 
         return run_recipe(link, recipe, folder, shown.line, steps=shown.step)
 
 
-def run_each(todo: Sequence[tuple[str, Recipe]], runtime: str) -> Iterator[tuple[str, dict[str, Any]]]:
+def run_each(
+    todo: Sequence[tuple[str, Recipe]], runtime: str, locate: Callable[[Recipe], Path] = new_run_folder
+) -> Iterator[tuple[str, dict[str, Any]]]:
     """Check all (name, recipe) pairs, run them in sequence, and yield each name with its result.
 
-    A failed run yields a result with the status "failed". Without recipes, Flower is not started.
+    A failed run yields a result with the status "failed". Without recipes, Flower is not started. `locate` returns
+    a recipe's run directory, in which an earlier run resumes.
     """
     if not todo:
         return
@@ -100,15 +103,16 @@ def run_each(todo: Sequence[tuple[str, Recipe]], runtime: str) -> Iterator[tuple
     with display() as shown, runner(runtime, shown.step) as run_it:
         for index, (name, recipe) in enumerate(todo, start=1):
             shown.heading(f"[{index}/{len(todo)}] {name}, seed {recipe.seed}")
-            yield name, _run_or_report(run_it, recipe, runtime, shown)
+            yield name, _run_or_report(run_it, recipe, locate(recipe), runtime, shown)
 
 
-def _run_or_report(run_it: Runner, recipe: Recipe, runtime: str, shown: Display) -> dict[str, Any]:
-    """Run a recipe in a new directory and return its result; on LaunchError, print it and return a "failed" result.
+def _run_or_report(
+    run_it: Runner, recipe: Recipe, folder: Path, runtime: str, shown: Display
+) -> dict[str, Any]:
+    """Run a recipe in `folder` and return its result; on LaunchError, print it and return a "failed" result.
 
     So one failed run does not end the comparison.
     """
-    folder = new_run_folder(recipe)
     try:
         return run_it(recipe, folder, shown.line, steps=shown.step)
     except LaunchError as error:

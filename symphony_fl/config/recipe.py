@@ -108,11 +108,22 @@ def _resolve(
     except PluginError as error:
         raise LocalRecipeError(f"recipe {name_or_path!r}: {error}") from None
     recipe = _build(layers, name_or_path, plugins)
+    if _inherits_shared_reward(recipe, layers):
+        layers = [*layers, Layer({"reward": "local"}, Path.cwd())]
+        recipe = _build(layers, name_or_path, plugins)
     idle = idle_option(recipe.strategy, Recipe, [layer.values for layer in layers if layer is not shared])
     if idle is not None:
         raise LocalRecipeError(f"recipe {name_or_path!r}: {idle}")
     used = needed(_list_components(recipe))
     return _build(layers, name_or_path, list(dict.fromkeys([*plugins, *used]))) if used else recipe
+
+
+def _inherits_shared_reward(recipe: Recipe, layers: Sequence[Layer]) -> bool:
+    """Return whether a baseline has a shared reward only from the file that it changes. That ends with the exchange."""
+    if recipe.reward.name != "shared" or "exchange" not in recipe.strategy.unread:
+        return False
+    last = next(layer for layer in reversed(layers) if layer.values.keys() & {"reward", "strategy"})
+    return "reward" not in last.values
 
 
 def escape_references(value: Any) -> Any:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 from operator import attrgetter
@@ -17,6 +17,7 @@ from typing import Any
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
+from symphony_fl.metrics.history import History
 from symphony_fl.metrics.statistics import INTERVAL, estimate
 from symphony_fl.reports.drawing import (
     COLORS,
@@ -57,6 +58,36 @@ class Curve:
     kilobytes: Series
     reward: Series
     skills: Mapping[str, Series]
+    seconds: Series = field(default_factory=dict)  # of training so far, by the slowest agent of each round
+
+
+def read_curve(label: str, history: History, agents: int) -> Curve:
+    """Return a completed run's accuracy, traffic and training time from its history."""
+    accuracy = history.mean("evaluate", "accuracy/mean")
+    kilobytes = {
+        round: sum(history.total("bytes/sent", round).values()) / agents / 1000 for round in accuracy
+    }
+    seconds = {0: 0.0}
+    total = 0.0
+    for round in history.rounds("train"):
+        total += max(event.metrics.get("seconds/learn", 0.0) for event in history.events("train", round))
+        seconds[round] = total
+    return Curve(label, "completed", accuracy, kilobytes, {}, {}, seconds)
+
+
+def plot_costs(drawn: Sequence[Curve]) -> Figure:
+    """Plot accuracy against bytes and against training time, side by side."""
+    lines = _group_curves(drawn)
+    figure = new_figure(7, 3.2)
+    by_bytes, by_time = figure.subplots(1, 2, sharey=True)
+    by_bytes.set_ylabel("held-out accuracy")
+    zoom(by_bytes, [value for curve in drawn for value in curve.accuracy.values()])
+    logarithmic(by_bytes, "kB sent per agent (dashed: none)")
+    _draw(by_bytes, lines, attrgetter("accuracy"), attrgetter("kilobytes"))
+    by_time.set_xlabel("seconds of training per agent")
+    _draw(by_time, lines, attrgetter("accuracy"), attrgetter("seconds"))
+    legend(figure, 5)
+    return figure
 
 
 def curves(uri: str, rows: Sequence[Row]) -> list[Curve]:
@@ -183,7 +214,7 @@ def _compute_bands(alike: Iterable[tuple[Series, Series]]) -> list[tuple[float, 
         half = interval.half or 0.0
         mean_x = sum(x for x, _ in pairs) / len(pairs)
         points.append((mean_x, interval.mean - half, interval.mean, interval.mean + half))
-    return sorted(points)
+    return sorted(points, key=lambda point: point[0])
 
 
 def _draw(
@@ -194,15 +225,18 @@ def _draw(
 ) -> None:
     """Draw each label's mean of `y` with its confidence band, over rounds or over `x`.
 
-    With `x`, only points with x > 0 are drawn, as those axes are logarithmic.
+    A logarithmic axis has no zero, so a curve that stays there is a dashed line at its last value.
     """
     for index, (label, alike) in enumerate(lines.items()):
         pairs = [(x(curve) if x else {round: round for round in y(curve)}, y(curve)) for curve in alike]
-        points = [point for point in _compute_bands(pairs) if x is None or point[0] > 0]
-        if points:
-            color = COLORS[index % len(COLORS)]
+        points = _compute_bands(pairs)
+        visible = [point for point in points if axes.get_xscale() != "log" or point[0] > 0]
+        color = COLORS[index % len(COLORS)]
+        if visible:
             style = STYLES[index // len(COLORS) % len(STYLES)]
-            mean_band(axes, points, label, color, marker=".", style=style)
+            mean_band(axes, visible, label, color, marker=".", style=style)
+        elif points:
+            axes.axhline(points[-1][2], color=color, linestyle="--", label=label)
     if any(len(alike) > 1 for alike in lines.values()):
         band_entry(axes, INTERVAL)
 
@@ -253,7 +287,7 @@ PLOTS: dict[str, tuple[str, Callable[[Curve], object], Callable[[Mapping[str, Se
         partial(_plot_panel, "Held-out accuracy", "accuracy"),
     ),
     "accuracy_by_bytes": (
-        "Accuracy against bytes sent. Recipes that send nothing are not shown.",
+        "Accuracy against bytes sent. A dashed level is the result of a recipe that sends nothing.",
         lambda curve: any(size > 0 for size in curve.kilobytes.values()),
         partial(_plot_panel, "Accuracy vs. communication", "accuracy", by_bytes=True),
     ),

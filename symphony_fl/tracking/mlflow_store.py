@@ -307,6 +307,35 @@ def log_summary(uri: str, name: str, files: Sequence[Path], experiment: str = EX
     client.set_terminated(run_id, "FINISHED")
 
 
+def log_comparison(
+    uri: str, experiment: str, name: str, text: str, files: Sequence[Path], children: Sequence[str]
+) -> tuple[str, str]:
+    """Create or update the parent of the runs `children`, and return the ids of its experiment and itself.
+
+    Its description shows the Markdown `text` and the PNG pictures among `files`. Raises StoreAway.
+    """
+    MLflowStore(uri, {}).reach(30)
+    with reaching(uri):
+        client = create_client(uri)
+        runs = [client.get_run(child) for child in children]
+        where = experiment_id(client, uri, experiment)
+        key = f"comparison-{children[0]}"
+        tags = {"mlflow.runName": name, "kind": "comparison", KEY: key}
+        if existing := search(client, where, f"tags.{KEY} = '{key}'"):
+            parent = existing[0].info.run_id
+        else:
+            parent = client.create_run(where, min(run.info.start_time for run in runs), tags).info.run_id
+        for path in files:
+            client.log_artifact(parent, str(path))
+            if path.suffix == ".png":
+                text += f"\n\n![{path.stem}](get-artifact?path={path.name}&run_uuid={parent})"
+        client.set_tag(parent, "mlflow.note.content", text)
+        for child in children:
+            client.set_tag(child, "mlflow.parentRunId", parent)
+        client.set_terminated(parent, "FINISHED", max(run.info.end_time or 0 for run in runs))
+    return where, parent
+
+
 def experiment_id(client: MlflowClient, uri: str, name: str) -> str:
     """Return the id of the named experiment, creating it if needed.
 

@@ -38,6 +38,23 @@ def endings(runs: Iterable[str], status: str, at: int) -> Iterator[Entry]:
         yield {"do": "finish", "run": name, "status": status, "at": at}
 
 
+def read_parent_id(folder: Path) -> str:
+    """Return the store's id of a folder's run. Raises StoreAway if it was never delivered."""
+    try:
+        return str(json.loads((folder / STATE).read_bytes())["state"]["runs"][PARENT])
+    except (OSError, ValueError, KeyError):
+        raise StoreAway(f"{folder.name} has not reached the store") from None
+
+
+def read_ending(folder: Path) -> Entry | None:
+    """Return the record that last closed the parent run in this folder's spool, or None."""
+    if not (folder / ENTRIES).exists():
+        return None
+    with (folder / ENTRIES).open("rb") as file:
+        lines = [line for line in file if line.startswith(LAST) and line.endswith(b"\n")]
+    return dict(json.loads(lines[-1])) if lines else None
+
+
 def open_runs(folder: Path) -> list[str]:
     """Return the names of the runs that were started or resumed and have not ended, the parent last.
 

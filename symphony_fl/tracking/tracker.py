@@ -122,7 +122,7 @@ from symphony_fl.storage.folders import ORIGIN, count_recorded_agents, locked, q
 from symphony_fl.tracking.datasets import hash_task, list_datasets
 from symphony_fl.tracking.delivery import SpoolDelivery
 from symphony_fl.tracking.destination import resolve_destination
-from symphony_fl.tracking.spool import KILLED, PARENT, Spool, endings
+from symphony_fl.tracking.spool import KILLED, PARENT, Spool, endings, read_ending
 from symphony_fl.tracking.spool import MAX_PARAM as MAX_PARAM
 from symphony_fl.tracking.spool import format_param as format_param
 from symphony_fl.tracking.system import measure_system
@@ -261,12 +261,12 @@ class Tracker:
         self._log_metrics(PARENT, int(result["rounds"]), values)
         self._spool.append({"do": "tags", "run": PARENT, "tags": {"runtime": result["runtime"]}})
 
-    def finish(self, status: str) -> None:
+    def finish(self, status: str, at: int | None = None) -> None:
         """End the parent and child runs, wait for the last delivery, and warn if records remain queued.
 
-        `status` is FINISHED, FAILED or KILLED, which shortens the wait.
+        `status` is FINISHED, FAILED or KILLED, which shortens the wait. `at` is the end in milliseconds; default: now.
         """
-        for entry in endings(self._list_run_names(), status, _now()):
+        for entry in endings(self._list_run_names(), status, at or _now()):
             self._spool.append(entry)
         self._deliverer.close(patient=status != KILLED)
         if self.pending:
@@ -369,7 +369,7 @@ def open_tracker(recipe: Recipe, run: str, folder: Path) -> Tracker:
 
 @contextmanager
 def ended_run(recipe: Recipe, folder: Path) -> Iterator[Tracker]:
-    """Lock the finished run in `folder`, yield its tracker to log later analyses, and then mark it FINISHED again.
+    """Lock the finished run in `folder`, yield its tracker to log later analyses, and restore its status and end time.
 
     Raises
     ------
@@ -378,11 +378,12 @@ def ended_run(recipe: Recipe, folder: Path) -> Iterator[Tracker]:
     """
     busy = RecipeError(f"{folder}: another process is using this directory")
     with locked(folder / "run.lock", 1.0, busy):
+        ending = read_ending(folder) or {}
         tracker = open_tracker(recipe, folder.name, folder)
         try:
             yield tracker
         finally:
-            tracker.finish("FINISHED")
+            tracker.finish(ending.get("status", "FINISHED"), ending.get("at"))
 
 
 def run_tags(recipe: Recipe) -> dict[str, str]:

@@ -6,6 +6,7 @@ plan.py         the recipe for a dataset; description.py: its report
 facts.py        its inputs; draft.py: its state; choices.py: a value with its reason
 presets/        the defaults by kind of task; adjustments/: their selection and changes; defaults.py: their order
 continuation.py the settings that `--from` takes from an earlier run
+alternatives.py FedAvg, agents alone and a pooled learner on the rows of a plan
 shared_task.py  the recipe and the labels of `--peers`
 privacy.py      the arguments of `--epsilon`, and the plan's lines on privacy
 public_inputs.py    the inputs of a private plan; survey.py: its noisy counts; made_up_rows.py: rows of their form

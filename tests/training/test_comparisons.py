@@ -1,17 +1,28 @@
 """Comparisons of recipes on a user's rows: tuned rates, paired differences, and runs that diverge."""
 
 import json
+import re
+import shutil
+import subprocess
+import sys
 from itertools import permutations
 
 import pytest
 from empty_store import empty_store
 from in_this_process import play
 
+from symphony_fl.build.checks import check_recipe
+from symphony_fl.build.components import build_row_skill
 from symphony_fl.cli import watched
 from symphony_fl.cli.main import main
+from symphony_fl.config.recipe import load_recipe
+from symphony_fl.edge.device import free_port
 from symphony_fl.experiment.tuning import TUNING_SEED
+from symphony_fl.metrics.history import History
 from symphony_fl.reports.tables import comparison, summary_table
 from symphony_fl.storage.private import private_folder
+from symphony_fl.tracking.tracker import ended_run
+from symphony_fl.training.alternatives import derive_alone
 from symphony_fl.training.plan import TrainRequest, plan_training, save_recipe
 
 SMALL = "agents=2 rounds=2 learner.steps=2 learner.prompts=1 learner.samples=2 tracking.plots=false".split()
@@ -28,10 +39,10 @@ def started(home, tmp_path, monkeypatch):
     """The recipes that commands have run. They run in this process, which saves starting others."""
     recipes = []
 
-    def run_each(todo, runtime):
+    def run_each(todo, runtime, locate=None):
         for name, recipe in todo:
             recipes.append(recipe)
-            yield name, play(recipe, tmp_path / f"run{len(recipes)}")
+            yield name, play(recipe, locate(recipe) if locate else tmp_path / f"run{len(recipes)}")
 
     monkeypatch.setattr(watched, "run_each", run_each)
     return recipes
@@ -89,11 +100,16 @@ def test_frontier_reuses_its_tuning_runs(started, files, tmp_path, capsys):
         ("compare smoke --rates 1e-3 -1", "No such option"),
         ("compare smoke learner.learning_rate=1e-3 --rates 1e-3 1e-2", "cannot be combined"),
         ("compare smoke --from-mlflow --rates 1e-3 1e-2", "cannot be combined"),
+        ("compare rows.csv", "need --model"),
+        ("compare rows.csv --model tiny --rates 1e-3 1e-2", "cannot be combined"),
+        ("compare rows.csv --model tiny --agents 1", "two or more agents"),
+        ("compare rows.csv --model tiny seed=1", "--seeds"),
+        ("compare rows.csv --model tiny privacy.epsilon=8", "spend the budget again"),
         ("frontier smoke --rates 1e-3 0", "learner.learning_rate"),
         (f"frontier smoke --rates 1e-3 1e-2 --seeds {TUNING_SEED}", "choose another"),
     ],
 )
-def test_unusable_rates_start_nothing(started, words, message, capsys):
+def test_unusable_options_start_nothing(started, words, message, capsys):
     assert main(words.split()) == 2
     assert message in capsys.readouterr().err and not started
 
@@ -139,3 +155,108 @@ def test_a_diverging_run_stops_and_names_the_rate(home, tmp_path, caplog, rate, 
     result = play(recipe, tmp_path / "run")
     assert (result["rounds"] < 5) == ("because training diverged" in summary_table(result)) == diverges
     assert ("lower learner.learning_rate = 0.5 or exchange.rule.eta = 2" in caplog.text) == diverges
+
+
+QUICK = "rounds=2 learner.steps=1 tasks.validation=0 tracking.plots=false tracking.agents=false".split()
+
+
+@pytest.fixture
+def interrupt(monkeypatch):
+    """Press Ctrl-C once, just before a run records an event."""
+
+    def arm(run, *wanted):
+        add = History.add
+
+        def stop(history, event):
+            if (history.path.parent.name, event.kind, event.round, event.agent) == (run, *wanted):
+                monkeypatch.setattr(History, "add", add)
+                raise KeyboardInterrupt
+            add(history, event)
+
+        monkeypatch.setattr(History, "add", stop)
+
+    return arm
+
+
+@pytest.mark.parametrize("strategy", ["isolated", "fedavg"])
+@pytest.mark.parametrize("overrides", [[], ["learner.prompts=2"]], ids=["targets", "shared reward"])
+def test_a_planned_recipe_takes_another_strategy(plan, write_tickets, tmp_path, strategy, overrides):
+    planned = plan(write_tickets(), *overrides)
+    assert (planned.reward.name == "shared") == bool(overrides)
+    recipe = check_recipe(load_recipe(str(save_recipe(planned, tmp_path / "p")), [f"strategy={strategy}"]))
+    assert (recipe.strategy.name, recipe.reward.name) == (strategy, "local")
+
+
+def test_agents_alone_get_the_rate_of_their_own_plan(plan, write_tickets):
+    derived = derive_alone(plan(write_tickets())).learner.learning_rate
+    assert derived == pytest.approx(
+        plan(write_tickets(), "strategy=isolated").learner.learning_rate, rel=0.05
+    )
+
+
+def test_stops_while_recording_leave_no_gap(home, plan, write_tickets, interrupt, tmp_path):
+    recipe = plan(write_tickets(numbers=range(40)), *QUICK, "agents=2", "rounds=3", "tasks.evaluate_every=2")
+    whole = play(recipe, tmp_path / "whole/run")
+    for event in (("evaluate", 0, 1), ("train", 1, 0), ("bytes", 2, 1), ("evaluate", 3, 1)):
+        interrupt("run", *event)
+        with pytest.raises(KeyboardInterrupt):
+            play(recipe, tmp_path / "run")
+    resumed = play(recipe, tmp_path / "run")
+    first, second = (
+        {(event.kind, event.round, event.agent): event.adapter for event in History(folder / "history.jsonl")}
+        for folder in (tmp_path / "whole/run", tmp_path / "run")
+    )
+    assert first == second
+    assert resumed["refused"] == whole["refused"]
+
+
+@pytest.mark.integration
+@pytest.mark.loopback
+def test_a_comparison_of_files_resumes_and_opens_in_mlflow(
+    started, write_tickets, chat_model, interrupt, tmp_path, capsys
+):
+    from mlflow import MlflowClient
+
+    data = [write_tickets("a.csv", range(40)), write_tickets("b.csv", range(100, 160))]
+    words = ["compare", *data, "--model", chat_model, *QUICK]
+    interrupt("fedavg-s0", "train", 2, 0)
+    assert [main(words) for _ in range(3)] == [130, 0, 0]
+    assert [recipe.name for recipe in started] == ["gossip", "fedavg", "fedavg", "alone", "pooled"]
+    first, second = build_row_skill(started[0], started[0].tasks.rows[0]).list_parts()
+    pooled = build_row_skill(started[-1], started[-1].tasks.rows[0])
+    assert max(first.own_rows) < 40 <= min(second.own_rows)
+    assert list(pooled.own_rows) == [*first.own_rows, *second.own_rows]
+    output = capsys.readouterr().out
+    assert "over the test rows" in output and "Unequal" not in output
+    (link,) = set(re.findall(r"#/experiments/\S+", output))
+
+    (folder,) = tmp_path.glob("home/comparisons/*/gossip-s0")
+    client = MlflowClient(f"sqlite:///{tmp_path}/home/mlflow.db")
+    before = client.get_run(json.loads((folder / "result.json").read_text())["mlflow_run"])
+    assert before.data.tags["mlflow.parentRunId"] in link
+    with ended_run(started[0], folder):  # as `report` does
+        pass
+    assert client.get_run(before.info.run_id).info == before.info
+    check_comparison_page(link, tmp_path / "page.png")
+
+
+def check_comparison_page(link, screenshot):
+    playwright = pytest.importorskip("playwright.sync_api")
+    if not (chromium := shutil.which("chromium") or shutil.which("google-chrome")):
+        pytest.skip("no Chromium here")
+    port = free_port()
+    command = [sys.executable, "-m", "symphony_fl.cli", "dashboard", f"--port={port}"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
+        try:
+            assert any("Ctrl-C" in line for line in server.stdout)
+            with playwright.sync_playwright() as driver:
+                browser = driver.chromium.launch(executable_path=chromium, args=["--no-sandbox"])
+                page = browser.new_page(viewport={"width": 1600, "height": 1000})
+                page.set_default_timeout(180_000)
+                page.goto(f"http://127.0.0.1:{port}/{link}")
+                page.wait_for_function("document.querySelector('img[alt=curves]')?.naturalWidth")
+                page.screenshot(path=screenshot)
+                names = page.locator("table", has_text="vs. gossip").last.locator("td:first-child")
+                assert names.all_inner_texts() == ["gossip", "fedavg", "alone", "pooled"]
+        finally:
+            server.terminate()
