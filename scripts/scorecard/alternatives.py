@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from contextlib import closing
+from dataclasses import replace
 from itertools import groupby
+from pathlib import Path
 from typing import Any
 
 import pandas as pd
@@ -16,12 +19,18 @@ from clients.agents.greedy_answers import answer_tasks
 from scripts.scorecard.records import Record
 from symphony_fl.build.components import held_out_tasks
 from symphony_fl.build.learners import recipe_policy
+from symphony_fl.config.options import Recipe
 from symphony_fl.config.resources import Resources
+from symphony_fl.learning.executors.sql import Database
 from symphony_fl.learning.memory.episodes import SOLVED
+from symphony_fl.learning.skills import Task
+from symphony_fl.sources.databases.names import quote_name
 from symphony_fl.storage.folders import write_json
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 UNTRAINED_ROWS = 100  # a search with 1.7B parameters takes most of a CPU minute per row
+PLAIN_SQL = ("tasks.rows.grammar=templates", "tasks.rows.candidates=0", "tasks.rows.max_new_tokens=256")
+WHOLE_TABLES = 50  # of a larger database, only the tables of our own prompt are shown
 REPORT_EVERY = 20  # rows
 
 
@@ -56,21 +65,45 @@ def tag_linearly(arguments: dict[str, Any]) -> Record:
 
 
 def answer_untrained(model: str, arguments: dict[str, Any]) -> Record:
-    """Answer the first test rows with a base model, and with the prompt and decoding of a run.
+    """Answer the first test rows with a base model, and with the prompt and decoding of a run."""
+    recipe = _plan_job(model, arguments)
+    return _answer_rows(recipe, held_out_tasks(recipe)[:UNTRAINED_ROWS], arguments["test"])
 
-    Until the last row, the scores are stored beside the test file, and an interrupted call resumes from them.
-    """
+
+def write_plain_sql(model: str, arguments: dict[str, Any]) -> Record:
+    """Answer all test rows with a base model that sees the CREATE statements: greedily, without joins or a vote."""
+    recipe = _plan_job(model, arguments, PLAIN_SQL)
+    return _answer_rows(recipe, list(map(_show_statements, held_out_tasks(recipe))), arguments["test"])
+
+
+def _show_statements(task: Task) -> Task:
+    assert task.example is not None
+    row = task.example.columns
+    with closing(Database.from_file(Path(row["database"])).connect()) as connection:
+        tables = connection.execute("SELECT name, sql FROM sqlite_master WHERE type = 'table'").fetchall()
+    if len(tables) > WHOLE_TABLES:
+        tables = [(name, sql) for name, sql in tables if f" {quote_name(name)}(" in task.prompt]
+    statements = "\n".join(" ".join(sql.split()) for _, sql in tables)
+    instruction = "Write one SQLite query that answers the question. Reply with the query only."
+    return replace(task, prompt=f"{statements}\n\n{instruction}\nQuestion: {row['question']}")
+
+
+def _plan_job(model: str, arguments: dict[str, Any], overrides: Sequence[str] = ()) -> Recipe:
     data = arguments["data"] if isinstance(arguments["data"], list) else [arguments["data"]]
     rows = {
         "test": str(arguments["test"]),
         "env": arguments.get("env", ""),
         "rewards": arguments.get("reward"),
     }
-    recipe = plan_training(TrainRequest(list(map(str, data)), model, rows=rows), lambda line: None)
+    request = TrainRequest(list(map(str, data)), model, rows=rows, overrides=list(overrides))
+    return plan_training(request, lambda line: None)
+
+
+def _answer_rows(recipe: Recipe, tasks: Sequence[Task], test: Path) -> Record:
+    """Answer without training. An interrupted call resumes from scores that are stored next to the test file."""
     policy = recipe_policy(recipe, resources=Resources(at_once=1))  # no other agent shares the machine
-    tasks = held_out_tasks(recipe)[:UNTRAINED_ROWS]
     policy.set(policy.initial(0))
-    progress = arguments["test"].with_suffix(".scores.json")
+    progress = test.with_suffix(".scores.json")
     scores: list[float] = json.loads(progress.read_bytes()) if progress.exists() else []
     for start in range(len(scores), len(tasks), REPORT_EVERY):
         part = tasks[start : start + REPORT_EVERY]

@@ -13,10 +13,11 @@ from typing import Any
 from zlib import crc32
 
 from scripts.measure import ROOT
-from scripts.scorecard.alternatives import answer_untrained, classify_linearly, tag_linearly
+from scripts.scorecard.alternatives import answer_untrained, classify_linearly, tag_linearly, write_plain_sql
 from scripts.scorecard.records import Record
 
 MODEL, LARGER = (f"HuggingFaceTB/SmolLM2-{size}-Instruct" for size in ("135M", "1.7B"))
+GRANITE = "ibm-granite/granite-4.0-350m"
 SPIDER_DATABASES = ("concert_singer", "dog_kennels", "pets_1", "tvshow")
 DATASETS = {  # by folder
     "snips": "the 2017-06-custom-intent-engines folder of sonos/nlu-benchmark (Coucke et al., 2018)",
@@ -26,6 +27,9 @@ DATASETS = {  # by folder
     "wikisql": "wikisql.json.bz2 of jkkummerfeld/text2sql-data (Zhong et al., 2017; Finegan-Dollak et al., 2018), "
     "and all_csv/ of wenhuchen/Table-Fact-Checking (Chen et al., 2020)",
     "spider": "dev.json and database/ of Spider 1.0 (Yu et al., 2018)",
+    "defog": "the databases academic, atis, geography, restaurants and scholar of defog-ai/defog-data as SQLite files, "
+    "and test.jsonl with `question`, `sql` and `database` for their 104 questions in defog-ai/sql-eval that need "
+    "neither instructions nor the clock",
 }
 
 
@@ -88,8 +92,7 @@ def prepare_spider(data: Path, work: Path) -> dict[str, Any]:
     """Select the four databases and their questions, from Spider as published or from `test.jsonl` and `databases/`."""
     if (test := data / "test.jsonl").is_file():
         files = {name: data / "databases" / f"{name}.sqlite" for name in SPIDER_DATABASES}
-        rows = list(map(json.loads, test.read_text(encoding="utf-8").splitlines()))
-        rows = [row | {"database": str(data / row["database"])} for row in rows]
+        rows = _read_questions(test)
     else:
         files = {name: data / "database" / name / f"{name}.sqlite" for name in SPIDER_DATABASES}
         rows = [
@@ -97,14 +100,38 @@ def prepare_spider(data: Path, work: Path) -> dict[str, Any]:
             for row in json.loads((data / "dev.json").read_bytes())
             if row["db_id"] in files
         ]
-    rows.sort(key=lambda row: crc32(row["question"].strip().encode()))  # the first rows are then a sample
-    (test := work / "spider.jsonl").write_text(
-        "".join(f"{json.dumps(row)}\n" for row in rows), encoding="utf-8"
-    )
-    return {"data": list(files.values()), "test": test}
+    return {"data": list(files.values()), "test": _write_questions(rows, work / "spider.jsonl")}
+
+
+def prepare_defog(data: Path, work: Path) -> dict[str, Any]:
+    """Give each of defog's databases to one agent."""
+    rows = _read_questions(data / "test.jsonl")
+    files = sorted({Path(row["database"]) for row in rows})
+    return {"data": files, "test": _write_questions(rows, work / "defog.jsonl")}
+
+
+def prepare_granite(
+    prepare: Callable[[Path, Path], dict[str, Any]], data: Path, work: Path
+) -> dict[str, Any]:
+    """Prepare a job for Granite-350M."""
+    return prepare(data, work) | {"model": GRANITE}
+
+
+def _read_questions(file: Path) -> list[dict[str, str]]:
+    rows = map(json.loads, file.read_text(encoding="utf-8").splitlines())
+    return [row | {"database": str(file.parent / row["database"])} for row in rows]
+
+
+def _write_questions(rows: list[dict[str, str]], file: Path) -> Path:
+    """Write questions in an order in which the first ones are a sample."""
+    rows = sorted(rows, key=lambda row: crc32(row["question"].strip().encode()))
+    file.write_text("".join(f"{json.dumps(row)}\n" for row in rows), encoding="utf-8")
+    return file
 
 
 UNTRAINED = "untrained 1.7B model", partial(answer_untrained, LARGER)
+PLAIN_GRANITE = "untrained Granite-350M, one plain query", partial(write_plain_sql, GRANITE)
+RELEASED_SQL = ("tasks.rows.linking=auto", "tasks.rows.grammar=composed")
 ALONE = (
     "agents=2",
     "cohorts.models=[]",
@@ -146,8 +173,23 @@ JOBS = {
         partial(prepare_converted, "reading", reward="state_fact"),
         alternative=UNTRAINED,
     ),
-    "wikisql": Job("Questions about one table", "wikisql", prepare_wikisql, alternative=UNTRAINED),
-    "spider": Job("Questions about several tables", "spider", prepare_spider, alternative=UNTRAINED),
+    "wikisql": Job("Questions about one table", "wikisql", prepare_wikisql, alternative=PLAIN_GRANITE),
+    "spider": Job("Questions about several tables", "spider", prepare_spider, alternative=PLAIN_GRANITE),
+    "spider-granite": Job(
+        "Several tables, Granite-350M",
+        "spider",
+        partial(prepare_granite, prepare_spider),
+        alternative=PLAIN_GRANITE,
+    ),
+    "defog": Job("Analytical questions, five agents", "defog", prepare_defog, alternative=PLAIN_GRANITE),
+    "defog-granite": Job(
+        "Analytical questions, five agents of Granite-350M",
+        "defog",
+        partial(prepare_granite, prepare_defog),
+        alternative=PLAIN_GRANITE,
+    ),
+    "wikisql-0.4": Job("One table, release 0.4", "wikisql", prepare_wikisql, {}, RELEASED_SQL, UNTRAINED),
+    "spider-0.4": Job("Several tables, release 0.4", "spider", prepare_spider, {}, RELEASED_SQL, UNTRAINED),
     "assistant": Job(
         "Requests that need two tools",
         "snips",

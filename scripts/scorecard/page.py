@@ -64,7 +64,7 @@ def render_row(label: str, runs: list[Record], defaults: list[Record]) -> str:
     before, difference = f"{average_scores(runs, 'before'):.3f}", describe_difference(scores, others)
     for key in runs[0].get("details", ()):
         first, last = np.mean([one["details"][key] for one in runs], axis=0)
-        name = key.removeprefix("accuracy_field/").removesuffix("/held_out")
+        name = key.removeprefix("accuracy_field/").removeprefix("completions/").removesuffix("/held_out")
         before, after = f"{before}; {name} {first:.2f}", f"{after}; {name} {last:.2f}"
     if "larger" in runs[0]:
         after += f"; the peer {average_scores(runs, 'larger'):.3f}"

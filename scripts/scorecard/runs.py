@@ -96,7 +96,9 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
         "details": {
             key: [round(one.metrics.get(key, 0.0), 3) for one in (events[0], events[-1])]
             for key in events[-1].metrics
-            if key.startswith(("accuracy_field/", "reward/held_out"))
+            if key.startswith(
+                ("accuracy_field/", "reward/held_out", "completions/sure", "completions/right_if_sure")
+            )
         },
         # One digit per test row, for each distinct adapter.
         "before": list({one.adapter: one.solved for one in events if one.round == 0}.values()),

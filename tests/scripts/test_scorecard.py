@@ -63,7 +63,10 @@ STAND_INS = {
     "slurp": write_slots,
     "reading": write_facts,
     "assistant": write_assistant,
-    **dict.fromkeys(("spider", "wikisql"), lambda folder: (DATA / "shop.sqlite", {})),
+    **dict.fromkeys(
+        (name for name, job in JOBS.items() if job.dataset in ("spider", "wikisql", "defog")),
+        lambda folder: (DATA / "shop.sqlite", {}),
+    ),
     **dict.fromkeys(("snips", "cohorts"), write_labels),
     **dict.fromkeys(("private", "private-grpo"), write_labels_with_test),
 }
@@ -137,6 +140,15 @@ def test_spider_is_read_as_published(tmp_path):
     assert (
         row["database"] == str(arguments["data"][2]) == str(tmp_path / "spider/database/pets_1/pets_1.sqlite")
     )
+
+
+def test_each_database_of_defog_has_an_agent(tmp_path):
+    rows = [{"question": "?", "sql": "SELECT 1", "database": name} for name in ("b.db", "a.db", "b.db")]
+    (tmp_path / "defog").mkdir()
+    (tmp_path / "defog/test.jsonl").write_text("\n".join(map(json.dumps, rows)))
+    arguments = prepare_job("defog-granite", tmp_path, tmp_path)
+    assert arguments["data"] == [tmp_path / "defog/a.db", tmp_path / "defog/b.db"]
+    assert "granite" in arguments["model"]
 
 
 def test_the_alternative_is_scored_on_the_test_rows(tmp_path):
