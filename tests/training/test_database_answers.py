@@ -2,6 +2,7 @@
 
 import json
 import os
+import shutil
 import subprocess
 import sys
 from dataclasses import replace
@@ -11,7 +12,7 @@ import psycopg
 import pytest
 from empty_store import empty_store
 from postgres_server import start_postgres
-from shop_database import write_questions, write_shop
+from shop_database import answer_with, run_script, write_questions, write_shop
 
 import symphony_fl as sf
 from symphony_fl.build.components import build_row_skill
@@ -30,9 +31,12 @@ from symphony_fl.learning.skills import SkillError
 from symphony_fl.serving.answer_reader import AnswerReader
 from symphony_fl.serving.input_rows import RowRenderer
 from symphony_fl.sources.databases.answers import run_query
+from symphony_fl.sources.databases.linking import describe_tables
 from symphony_fl.sources.databases.postgres import SNAPSHOT_ROWS, query_server
 from symphony_fl.sources.databases.reading import Reading
 from symphony_fl.sources.databases.schema import load_schema
+from symphony_fl.sources.databases.scoring import Expected, score_execution
+from symphony_fl.sources.databases.snapshots import MANIFEST
 
 FEW = "tasks.held_out=2"  # a plan generates its held-out questions, which takes most of its time
 QUICK = "--agents 1 --in-process rounds=1 learner.samples=2 tasks.held_out=2 tracking.plots=false".split()
@@ -48,6 +52,19 @@ INSERT INTO "Customers" VALUES (1, 'Ada', 'gold', true, 'fake1', 'fake2'), (2, '
 INSERT INTO orders VALUES (DEFAULT, 1, 10.5, '2023-12-31 23:30-02', '{"n": 12, "c": "red"}', 1706745600),
     (DEFAULT, 1, 20, '2022-02-03', '{"n": 3}', 1682899200), (DEFAULT, 2, NULL, '2999-01-01', NULL, NULL);
 INSERT INTO pages SELECT generate_series(1, 6000); INSERT INTO visits VALUES (7);
+"""
+TYPED = """
+CREATE SCHEMA typed; SET search_path = typed; CREATE EXTENSION citext;
+CREATE TYPE level AS ENUM ('low', 'medium', 'high');
+CREATE TABLE customers (id int PRIMARY KEY, profile jsonb, email citext, password text);
+INSERT INTO customers SELECT i, jsonb_build_object('seats', i % 120), 'Ann' || i, 'fake' FROM generate_series(1, 300) i;
+CREATE TABLE orders (id int PRIMARY KEY, customer_id int REFERENCES customers, status text, priority level,
+    handling interval, paid bool);
+INSERT INTO orders SELECT i, i, CASE WHEN i <= 9 THEN 'Refunded' ELSE 'Open' END, (enum_range(NULL::level))[1 + i % 3],
+    (2 + i % 28) * interval '1 day', i % 2 = 0 FROM generate_series(1, 120) i;
+CREATE VIEW late AS SELECT handling FROM orders;
+CREATE FOREIGN DATA WRAPPER idle; CREATE SERVER nowhere FOREIGN DATA WRAPPER idle;
+CREATE FOREIGN TABLE remote (x int) SERVER nowhere;
 """
 
 
@@ -103,6 +120,68 @@ def test_a_password_is_taken_out_of_a_url(typed, stored, password):
 def test_the_server_answers_as_sqlite_does(schema, sql):
     expected = schema.open().query(sql)
     assert expected and same_result(expected, run_query(schema, sql).rows, ordered=True)
+
+
+@pytest.fixture(scope="module")
+def typed(url):
+    """A database of which the copy holds 50 rows per table."""
+    with psycopg.connect(url) as connection:
+        connection.execute(TYPED)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("symphony_fl.sources.databases.postgres.SNAPSHOT_ROWS", 50)
+        address = f"{url}?options=-csearch_path%3Dtyped"
+        load_schema(address)
+    return address
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize(
+    ("query", "cells"),
+    [
+        ("COUNT(*) FROM customers WHERE NOT EXISTS (SELECT * FROM orders)", [180]),
+        ("COUNT(*) FROM orders WHERE status = 'refunded'", [9]),
+        ("COUNT(*) FROM customers WHERE status = 'refunded'", [9]),
+        ("COUNT(*) FROM orders WHERE status = 'it''s 5%; --\\'", [0]),
+        ("MAX(priority) FROM orders", ["high"]),
+        ("DISTINCT priority FROM orders WHERE priority > 'low' ORDER BY priority", ["medium", "high"]),
+        ("upper(priority) FROM orders WHERE id = 1 OR priority = 'unheard of'", ["MEDIUM"]),
+        ("COUNT(*) FROM orders WHERE priority = (SELECT MAX(priority) FROM orders)", [40]),
+        ("MAX(handling) FROM orders", ["29 days"]),
+        ("AVG(handling) FROM orders WHERE id < 4", ["4 days"]),
+        ("MAX(profile ->> 'seats') FROM customers", [119]),
+        ("COUNT(*) FROM orders WHERE paid IS TRUE", [60]),
+        ("SUM(CASE WHEN paid THEN 1 END) FROM orders WHERE paid = 'true'", [60]),
+        ("id FROM customers WHERE email BETWEEN 'ann7' AND 'ANN7'", [7]),
+    ],
+)
+def test_the_server_keeps_its_types_and_spellings(typed, query, cells):
+    answer = answer_with(load_schema(typed, Reading(composes=True)), "?", f"SELECT {query}")
+    assert answer.cells == cells and "/*" not in answer.sql
+
+
+@pytest.mark.integration
+def test_real_questions_see_the_rows_beyond_the_sample(typed):
+    schema = load_schema(typed, Reading("full", composes=True))
+    assert describe_tables(schema, "Refunded ones?").endswith("orders.status = 'Refunded'")
+    gold = "SELECT COUNT(*) FROM orders WHERE status = 'Refunded'"
+    queries = [gold.replace("*", "id"), f"{gold} AND paid"]
+    assert [score_execution(Expected(schema, "?", gold), query) for query in queries] == [1, 0]
+    assert b"fake" not in schema.file.read_bytes()
+
+
+@pytest.mark.integration
+def test_the_copy_has_indexes_and_lists_what_it_omits(typed):
+    schema = load_schema(typed)
+    assert b'ON "orders" ("customer_id")' in schema.file.read_bytes() and schema.tables["late"].is_view
+    assert "'typed.remote'" in str(schema.notes) and "'archive.old'" in str(schema.notes)
+
+
+@pytest.mark.integration
+def test_a_released_copy_gets_its_types_from_the_server(typed, tmp_path):
+    schema = load_schema(typed)
+    file = shutil.copy(schema.file, tmp_path / "old.sqlite")
+    run_script(file, f"UPDATE {MANIFEST} SET json = json_remove(json, '$.tables.orders.types')")
+    assert run_query(replace(schema, file=file), "SELECT MAX(priority) FROM orders").rows == [("high",)]
 
 
 @pytest.mark.integration
@@ -170,6 +249,8 @@ def test_a_folder_is_detected_and_a_misspelt_exclusion_is_rejected(plan, tmp_pat
     (tmp_path / "meals.csv").write_text("pet_id,grams\n1,20\n2,30\n")
     with pytest.raises((SkillError, RecipeError), match="'meals.gram' matches nothing"):
         preflight(plan(str(tmp_path), FEW, "tasks.rows.exclude=[meals.gram]"), print, local=True)
+    with pytest.raises((SkillError, RecipeError), match="'meals.pet=pets.id' does not name two columns"):
+        preflight(plan(str(tmp_path), FEW, "tasks.rows.foreign_keys=[meals.pet=pets.id]"), print, local=True)
 
 
 @pytest.mark.integration

@@ -18,6 +18,7 @@ from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_pol
 from symphony_fl.examples import DATA
 from symphony_fl.learning.model.forward_choice import forward_of
 from symphony_fl.learning.prompts.prompt import Prompt
+from symphony_fl.learning.rl.batches import encoded
 from symphony_fl.learning.rl.sampling import GreedyAnswer, generate, generate_answers
 from symphony_fl.learning.rl.shared_prompts import completion_logprobs
 from symphony_fl.learning.rl.supervised import Supervision
@@ -75,6 +76,25 @@ def test_the_search_finds_distinct_allowed_candidates_whatever_the_batch(plan, w
     assert generate_answers(
         *model, [voted], **options, observe=lambda row, ids: len(ids) == 2
     ).logprobs.shape == (1, 2)
+
+
+@pytest.mark.parametrize("stop", [(), ("\n",)])
+def test_a_vote_gets_the_models_scores_of_its_proposals(plan, write_tickets, stop):
+    policy = recipe_policy(plan(write_tickets()))
+    forward = policy.forward(train=False)
+    tokenizer = policy.base.tokenizer
+    texts = ["one", "one more"]
+    scores = []
+
+    def judge(completions, logprobs, score):
+        scores.extend([*score(texts), *score(["x " * forward.context])])
+        return 0, "winner", 1.0
+
+    vote = SimpleNamespace(candidates=1, allows=lambda *_: True, choose=judge, judge=judge)
+    prompt = Prompt("Say:\n", stop=stop, vote=vote)
+    generate_answers(forward, tokenizer, [prompt], max_new_tokens=1, temperature=0, seed=None)
+    exact = encoded(tokenizer, [(prompt, text) for text in texts], forward.device).logprobs(forward)
+    assert scores == pytest.approx([*exact.sum(1).tolist(), -np.inf], abs=1e-3)
 
 
 def test_only_unsolved_tasks_are_taught(plan, tmp_path, monkeypatch):

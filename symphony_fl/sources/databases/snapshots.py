@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import sqlite3
+from collections import Counter
 from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
@@ -75,7 +76,8 @@ def _index_keys(target: sqlite3.Connection, reading: Reading) -> None:
     entries = {table: read_entry(target, table) for table in tables}
     columns = {table: entry.columns for table, entry in entries.items()}
     key_names = {form for words in strip_affixes(tables).values() for form in list_forms(words)}
-    key_names |= {spell_name(names[0]) for names in columns.values()}
+    uses = Counter(name for names in columns.values() for name in names)
+    key_names |= {spell_name(first) for first, *_ in columns.values() if uses[first] > 1}
     keys: set[tuple[str, ...]] = set()
     for table, entry in entries.items():
         keys |= {

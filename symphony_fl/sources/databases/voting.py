@@ -40,6 +40,11 @@ class Calibration(NamedTuple):
     logprob: float = 0.5
     penalty: float = 1.0
 
+    def estimate(self, share: float, logprob: float, penalty: float) -> float:
+        """Return the probability that a winner with this share of the votes is right."""
+        odds = self.bias + self.logprob * logprob - self.penalty * penalty
+        return share * (1 + math.tanh(odds / 2)) / 2  # the logistic function, without overflow
+
 
 CALIBRATION = Calibration()
 
@@ -51,12 +56,6 @@ class Tally(NamedTuple):
     logprob: float
     share: float
     notes: list[str]
-
-    def compute_confidence(self, calibration: Calibration = CALIBRATION) -> float:
-        """Return the estimated probability that the winner is right."""
-        odds = calibration.bias + calibration.logprob * self.logprob
-        odds -= calibration.penalty * sum_penalties(self.winner.signs)
-        return self.share * (1 + math.tanh(odds / 2)) / 2  # the logistic function, without overflow
 
 
 def count_votes(candidates: Sequence[Candidate], logprobs: Sequence[float]) -> Tally:
@@ -141,7 +140,8 @@ class QueryVote:
         if tally.notes:
             comment = printable("; ".join(tally.notes), MAX_NOTE_CHARS).replace("*", "")  # a name may hold */
             sql = f"{sql.rstrip('; ')} /* {comment} */"
-        return tally.winner.origin, sql, tally.compute_confidence()
+        confidence = CALIBRATION.estimate(tally.share, tally.logprob, sum_penalties(tally.winner.signs))
+        return tally.winner.origin, sql, confidence
 
     def list_candidates(self, completions: Sequence[str], score: Scorer | None = None) -> list[Candidate]:
         """Return the distinct valid queries with their other join paths, and with a model to `score` them, repairs."""

@@ -4,6 +4,7 @@ import json
 import random
 import sqlite3
 from contextlib import closing
+from types import SimpleNamespace
 
 SCHEMA = """
 CREATE TABLE customers (id INTEGER PRIMARY KEY, name TEXT, "Home City" TEXT, age INTEGER, photo BLOB);
@@ -55,3 +56,15 @@ def list_age_questions(count, *, sql=True):
         )
         for index in range(count)
     ]
+
+
+def answer_with(schema, question, query, score=None):
+    """Return the answer's `sql`, `cells` and `confidence`, if `query` is the model's only candidate."""
+    from symphony_fl.sources.databases.answers import run_query
+    from symphony_fl.sources.databases.linking import describe_tables
+    from symphony_fl.sources.databases.voting import QueryVote
+
+    vote = QueryVote(8, schema, question, describe_tables(schema, question))
+    _, sql, confidence = vote.judge([query], [-0.1], score)
+    cells = [cell for row in run_query(schema, sql).rows for cell in row]
+    return SimpleNamespace(sql=sql, cells=cells, confidence=confidence)
