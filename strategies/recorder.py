@@ -36,7 +36,7 @@ MAX_DIRECT = 1 << 40  # most bytes that an agent may report from one sender at o
 MAX_HELD_OUT = 10**9  # rows of one skill
 _AVERAGED_GROUPS = {
     "train": (*REWARD_PREFIXES, "sampled/", "shapes/", "privacy/", "solutions/", "step/"),
-    "evaluate": ("accuracy_field/", "completions/", "audit/", "accuracy_cohort/", "likeliest/"),
+    "evaluate": ("accuracy_field/", "completions/", "audit/", "accuracy_cohort/", "likeliest/", "baseline/"),
 }
 
 

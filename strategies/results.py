@@ -38,6 +38,8 @@ MODEL_METRICS = ("accuracy/", "accuracy_field/", "loss/held_out", "reward/held_o
 _START_METRICS = {
     "likeliest_before": "likeliest/accuracy",
     "likeliest_rows": "likeliest/rows",
+    "baseline_commonest": "baseline/commonest",
+    "baseline_linear": "baseline/linear",
     "truncated_before": "completions/truncated",
 }
 BEST_ROUND = "validation/best_round"

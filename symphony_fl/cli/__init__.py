@@ -7,6 +7,7 @@ comparisons.py       runs of several recipes and seeds; data_comparison.py: of t
 train.py             a run from a dataset and a model name; peers.py: the same with invited devices
 recipes.py           commands about recipes and their options; data.py: real data for them
 adapters.py          chat, eval and export; predict.py: answers for a whole table
+alone.py             `eval --alone`: a member's gain over training alone
 run_list.py          the list of runs; examples.py: a copy of the example data
 ask.py               one request; routing.py: routing quality; gateway.py: the HTTP server; demo.py: the console
 feedback.py          feedback import and export; impact.py: its effect; teach.py: training on it

@@ -7,6 +7,7 @@ import math
 import sys
 import time
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal
 
@@ -170,10 +171,15 @@ def eval_(
     errors: Annotated[
         int, typer.Option(min=0, metavar="N", help="Wrong answers to list, the lowest scores first.")
     ] = 10,
+    alone: Annotated[
+        bool,
+        typer.Option("--alone", help="Also train alone for the same steps, and show what joining gained."),
+    ] = False,
 ) -> int:
     """Evaluate one agent greedily. Options default to the run's own settings."""
     source = "" if tasks is None else resolve_source(tasks)
     loaded_run, chosen = load_agent(run, agent, device)
+    from symphony_fl.cli.alone import plan_control, report_gain, train_control
     from symphony_fl.config.paths import resolve_reward_path
     from symphony_fl.serving.evaluation import evaluate_adapter
     from symphony_fl.serving.scores import summarize_rows
@@ -190,18 +196,19 @@ def eval_(
         "reward_range": reward_range,
         "stop": stop,
     }
-    rows = evaluate_adapter(
-        loaded_run.policy(chosen),
-        loaded_run.select_recipe(chosen),
-        source,
-        {key: value for key, value in options.items() if value},
+    control = plan_control(loaded_run) if alone else None
+    evaluate = partial(
+        evaluate_adapter,
+        recipe=loaded_run.select_recipe(chosen),
+        source=source,
+        changes={key: value for key, value in options.items() if value},
         skill_name=skill,
         limit=most,
         max_new_tokens=max_new_tokens,
         report=print_note,
         progress=ProgressLines().update,
-        predict=True,
     )
+    rows = evaluate(loaded_run.policy(chosen), predict=True)
     result = summarize_rows(rows)
     is_reward = metric == "reward" if metric else not loaded_run.recipe.has_answers
     _print_errors(rows, errors, is_reward=is_reward)
@@ -222,6 +229,9 @@ def eval_(
         if bounds := result["interval"]:
             print(f"95 % confidence interval: {100 * bounds[0]:.1f} to {100 * bounds[1]:.1f} %")
         print(f"{subject}: {100 * result['score']:.1f} % of {len(rows)} tasks")
+    if control is not None:
+        recipe, folder = control
+        result["alone"] = report_gain(rows, evaluate(train_control(recipe, folder)), recipe)
     write_result(json_file, {"agent": None if device else agent, **result, "tasks": list(map(asdict, rows))})
     return 0
 

@@ -22,8 +22,9 @@ from symphony_fl.cli.arguments import write_result
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.launch.run_directory import lock_run
+from symphony_fl.metrics.baselines import describe_baselines
 from symphony_fl.metrics.history import History
-from symphony_fl.reports.tables import comparison, tracked_at
+from symphony_fl.reports.tables import comparison, summary, tracked_at
 from symphony_fl.serving.run_folder import is_completed
 from symphony_fl.storage.event_files import event_files
 from symphony_fl.storage.folders import (
@@ -134,37 +135,41 @@ def _run_missing(recipes: Sequence[Recipe], folder: Path, runtime: str) -> list[
 
 def _show_results(results: Sequence[Result], asked: Recipe, folder: Path) -> None:
     """Print the table, and save and track it with the curves."""
-    from symphony_fl.reports.dashboard import plot_costs, read_curve  # loads matplotlib
-    from symphony_fl.reports.drawing import save
+    from symphony_fl.reports.dashboard import read_curve, render_comparison  # loads matplotlib
 
-    table = comparison(results)
+    table = comparison(results).omit("before", "lowest agent", "kB received", "busiest kB")
     completed = [result for result in results if result["status"] == "completed"]
     remarks = _list_remarks(completed)
-    print(table.text(), *filter(None, (table.note, *remarks)), sep="\n\n  ", end="\n\n")
+    print(table.text() + "\n", table.note, *remarks, sep="\n  ", end="\n\n")
     if not completed:
         return
-    text = "\n\n".join([table.markdown(), *remarks])
-    write_atomically(folder / "table.md", f"{text}\n".encode())
     curves = [
         read_curve(result["recipe"], History(Path(result["folder"], "history.jsonl")), result["agents"])
         for result in completed
     ]
-    picture = save(partial(plot_costs, curves), folder / "curves.png")
-    print(f"  curves  {picture}")
-    _track(completed, asked, text, [folder / "table.md", picture])
+    page = folder / "comparison.html"
+    write_atomically(page, render_comparison(asked.name, table, remarks, curves).encode())
+    print(f"  curves  {page}")
+    _track(completed, asked, f"```{table.text()}\n```", page)
 
 
 def _list_remarks(completed: Sequence[Result]) -> list[str]:
     """Return the lines below the table."""
-    remarks = []
-    for result in completed:
-        remarks += [f"Warning, {result['run']}: {line}." for line in result.get("warnings", ())]
-    if completed and not completed[0].get("has_answers", True):
-        remarks.append("The rows have no answers, so accuracy stands for the reward, rescaled to [0, 1].")
-    return remarks
+    if not completed:
+        return []
+    first = completed[0]
+    lines = [line for line in summary(first) if line[0] == "accuracy before"] + describe_baselines(
+        first, first["run"]
+    )
+    lines += [("warning", f"{one['run']}: {line}") for one in completed for line in one.get("warnings", ())]
+    if not first.get("has_answers", True):
+        lines.append(
+            ("note", "the rows have no answers, so accuracy stands for the reward, rescaled to [0, 1]")
+        )
+    return [f"{topic}: {text}" for topic, text in lines]
 
 
-def _track(completed: Sequence[Result], asked: Recipe, text: str, files: Sequence[Path]) -> None:
+def _track(completed: Sequence[Result], asked: Recipe, text: str, page: Path) -> None:
     """Log the comparison as the parent of its runs in MLflow, and print the link. An outage is only a warning."""
     from symphony_fl.tracking.mlflow_store import log_comparison  # loads MLflow
 
@@ -174,10 +179,10 @@ def _track(completed: Sequence[Result], asked: Recipe, text: str, files: Sequenc
     if not event_files(uri):
         try:
             children = list(map(read_parent_id, folders))
-            where, parent = log_comparison(uri, experiment, f"compare {asked.name}", text, files, children)
+            where, parent = log_comparison(uri, experiment, f"compare {asked.name}", text, page, children)
         except StoreAway as error:
             fix = "run `symphony replay all`, then this command again"
             print(f"symphony: warning: the comparison is not in MLflow ({error}); {fix}", file=sys.stderr)
             return
-        link = f"#/experiments/{where}/runs/{parent}{TRAINING_VIEW}"
+        link = f"#/experiments/{where}/runs/{parent}/artifacts/{page.name}{TRAINING_VIEW}"
     print("", *tracked_at(completed[0] | {"mlflow_link": link}), sep="  ")

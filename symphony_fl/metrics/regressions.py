@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from symphony_fl.metrics.baselines import list_baseline_warnings
 from symphony_fl.metrics.cohorts import list_cohort_warnings
 from symphony_fl.metrics.privacy import list_privacy_warnings
 
@@ -53,4 +54,6 @@ def describe_regressions(result: Mapping[str, Any]) -> list[str]:
         )
     if result.get("earlier_unavailable"):
         lines.append("forgetting was not checked: the earlier run's data or reward could not be loaded")
-    return lines + list_cohort_warnings(result) + list_privacy_warnings(result)
+    return (
+        lines + list_baseline_warnings(result) + list_cohort_warnings(result) + list_privacy_warnings(result)
+    )

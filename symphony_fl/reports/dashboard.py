@@ -75,7 +75,13 @@ def read_curve(label: str, history: History, agents: int) -> Curve:
     return Curve(label, "completed", accuracy, kilobytes, {}, {}, seconds)
 
 
-def plot_costs(drawn: Sequence[Curve]) -> Figure:
+def render_comparison(title: str, table: Table, remarks: Sequence[str], drawn: Sequence[Curve]) -> str:
+    """Return a self-contained page with the table, the curves of accuracy against cost, and remarks."""
+    svg = to_svg(styled(partial(_plot_costs, drawn)), "costs", "accuracy against bytes and against time")
+    return render("comparison.html", {"title": title, "table": table, "svg": svg, "remarks": remarks})
+
+
+def _plot_costs(drawn: Sequence[Curve]) -> Figure:
     """Plot accuracy against bytes and against training time, side by side."""
     lines = _group_curves(drawn)
     figure = new_figure(7, 3.2)

@@ -13,6 +13,7 @@ from typing import Any
 from matplotlib.figure import Figure
 
 from symphony_fl.config.options import Recipe
+from symphony_fl.metrics.baselines import describe_baselines
 from symphony_fl.metrics.history import History
 from symphony_fl.metrics.regressions import describe_regressions
 from symphony_fl.reports.drawing import styled, to_svg
@@ -78,6 +79,7 @@ def write_run_page(
         "name": folder.name,
         "summary": summary(result),
         "warnings": describe_regressions(result),
+        "baselines": describe_baselines(result),
         "headline": _describe_change(result) if recipe.tasks.rows and is_scored else None,
         "curves": is_scored
         and recipe.tasks.rows

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import compress
 from pathlib import Path
 from statistics import mean
 from typing import Any
 
 from symphony_fl.errors import printable
+from symphony_fl.metrics.baselines import describe_baselines
 from symphony_fl.metrics.cohorts import describe_cohorts
 from symphony_fl.metrics.privacy import describe_privacy
 from symphony_fl.metrics.regressions import describe_regressions
@@ -45,6 +47,12 @@ class Table:
     head: tuple[str, ...]
     rows: tuple[tuple[str, ...], ...]
     note: str = ""
+
+    def omit(self, *columns: str) -> Table:
+        """Return the table without the columns that have these headings."""
+        shown = [name not in columns for name in self.head]
+        rows = tuple(tuple(compress(row, shown)) for row in self.rows)
+        return replace(self, head=tuple(compress(self.head, shown)), rows=rows)
 
     def text(self) -> str:
         """Render for a terminal: aligned columns, indented by two spaces, without title and note."""
@@ -104,6 +112,7 @@ def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
         *(("warning", line) for line in result.get("member_warnings", ())),
         ("status", result["status"]),
         *_describe_accuracy(result),
+        *describe_baselines(result),
         *_describe_held_out(result),
         *describe_cohorts(result),
         *describe_privacy(result),

@@ -7,6 +7,7 @@ import json
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 from safetensors import SafetensorError, safe_open
@@ -43,6 +44,12 @@ def read_committed_adapter(home: Path) -> tuple[np.ndarray, int]:
 
     Raises FolderError if neither is present with a valid checksum.
     """
+    adapter, state = read_commit(home)
+    return adapter, state["round"]
+
+
+def read_commit(home: Path) -> tuple[np.ndarray, dict[str, Any]]:
+    """Return the flat adapter and the metadata of an agent's last intact commit. Raises FolderError."""
     for path in filter(Path.is_file, (home / "state.safetensors", home / "state.copy.safetensors")):
         with (
             suppress(SafetensorError, KeyError, TypeError, ValueError),
@@ -55,5 +62,5 @@ def read_committed_adapter(home: Path) -> tuple[np.ndarray, int]:
             if checksum == compute_checksum(text, digests) or checksum == compute_legacy_checksum(
                 text, arrays
             ):
-                return arrays["adapter"], json.loads(text)["round"]
+                return arrays["adapter"], json.loads(text)
     raise FolderError(f"{home}: holds no intact agent state; for a run on devices, export with --device")

@@ -23,6 +23,7 @@ from filelock import FileLock, Timeout
 EXPERIMENT = "symphony-fl"  # the default in a tracking store
 SQLITE = "sqlite:///"  # URI prefix of a SQLite tracking store
 EVALUATIONS = "evaluations"  # in a simulation's directory: results that its agents share while it runs
+CONTROL_RUNS = ".alone"  # in a device's state directory, for `symphony eval --alone`
 RUN_LINKS = "run-links"  # in the Symphony directory: symbolic links to runs in other places
 MEMBER = "member.json"  # marks the run directory of one device among peers
 ORIGIN = "origin.json"  # a run's provenance: user, command, commit and machine
@@ -94,11 +95,12 @@ def symphony_folder() -> Path:
 def record_run(folder: Path) -> None:
     """Link a run outside the Symphony directory from there, so that `list_run_folders` finds it.
 
-    A run does not depend on its link, so a Symphony directory that cannot be written is tolerated.
+    A run does not depend on its link, so a Symphony directory that cannot be written is tolerated. A device's control
+    run gets no link, so that it never counts as the latest run.
     """
     root = symphony_folder()
     folder = folder.resolve()
-    if folder.parent != root / "runs":
+    if folder.parent != root / "runs" and folder.parent.name != CONTROL_RUNS:
         name = hashlib.sha256(os.fsencode(folder)).hexdigest()[:16]
         with suppress(OSError, FolderError):
             (made(closed_folder(root) / RUN_LINKS) / name).symlink_to(folder)

@@ -11,6 +11,7 @@ Metric names (the paper, section 6.4, in the field's words):
                                                     trains on (tasks.unseen), over harder tasks (tasks.harder);
                                                     accuracy_unseen/<skill>, accuracy_harder/<skill>,
                                                     accuracy_level/<difficulty> of each
+    baseline/{commonest,linear}                     held-out accuracy of the commonest label and a linear classifier
     accuracy_field/<field>                          held-out score of each field of structured answers
     validation/{score,reward,loss,best_round,rows}  on the validation rows (`clients/agents/validation.py`)
     completions/<statistic>, validation/<statistic> of greedy completions of rows: length, truncated, distinct,

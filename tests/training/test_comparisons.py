@@ -210,10 +210,12 @@ def test_stops_while_recording_leave_no_gap(home, plan, write_tickets, interrupt
     assert resumed["refused"] == whole["refused"]
 
 
-@pytest.mark.integration
 @pytest.mark.loopback
+@pytest.mark.parametrize(
+    "browse", [pytest.param(False, marks=pytest.mark.integration), pytest.param(True, marks=pytest.mark.slow)]
+)
 def test_a_comparison_of_files_resumes_and_opens_in_mlflow(
-    started, write_tickets, chat_model, interrupt, tmp_path, capsys
+    started, write_tickets, chat_model, interrupt, tmp_path, capsys, browse
 ):
     from mlflow import MlflowClient
 
@@ -237,7 +239,8 @@ def test_a_comparison_of_files_resumes_and_opens_in_mlflow(
     with ended_run(started[0], folder):  # as `report` does
         pass
     assert client.get_run(before.info.run_id).info == before.info
-    check_comparison_page(link, tmp_path / "page.png")
+    if browse:
+        check_comparison_page(link, tmp_path / "page.png")
 
 
 def check_comparison_page(link, screenshot):
@@ -254,9 +257,10 @@ def check_comparison_page(link, screenshot):
                 page = browser.new_page(viewport={"width": 1600, "height": 1000})
                 page.set_default_timeout(180_000)
                 page.goto(f"http://127.0.0.1:{port}/{link}")
-                page.wait_for_function("document.querySelector('img[alt=curves]')?.naturalWidth")
+                frame = page.frame_locator("iframe")
+                frame.get_by_text("seconds of training").wait_for()
                 page.screenshot(path=screenshot)
-                names = page.locator("table", has_text="vs. gossip").last.locator("td:first-child")
+                names = frame.locator("tbody tr > :first-child")
                 assert names.all_inner_texts() == ["gossip", "fedavg", "alone", "pooled"]
         finally:
             server.terminate()

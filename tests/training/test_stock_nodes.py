@@ -11,7 +11,11 @@ from clients.client_app import app
 from clients.protocol.content import to_bytes
 from strategies.roster import RosterError
 from symphony_fl.build import local_data, resources
+from symphony_fl.cli import watched
 from symphony_fl.cli.main import main
+from symphony_fl.config.bindings import Bindings
+from symphony_fl.edge.bindings import write_bindings
+from symphony_fl.storage.folders import list_run_folders, made
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 SMALL = ["rounds=2", "learner.steps=1", "tracking.plots=false", "tracking.agents=false"]
@@ -26,7 +30,7 @@ def deploy(chat_model, write_tickets, tmp_path, monkeypatch):
     for module, name in ((resources, "_local"), (resources, "_private"), (local_data, "_bindings")):
         monkeypatch.setattr(module, name, getattr(module, name))  # restored after the test
 
-    def run(configs, **rows):
+    def run(configs, *overrides, **rows):
         sent = []
 
         def handle(agent, message):
@@ -36,7 +40,9 @@ def deploy(chat_model, write_tickets, tmp_path, monkeypatch):
             return reply
 
         sample = [write_tickets("sample.csv", range(30))]
-        request = TrainRequest(sample, chat_model, 2, rows=rows, overrides=SMALL, on_devices=True)
+        request = TrainRequest(
+            sample, chat_model, 2, rows=rows, overrides=[*SMALL, *overrides], on_devices=True
+        )
         return play(plan_training(request, print), tmp_path / "run", handle), b"".join(sent)
 
     return run
@@ -51,6 +57,7 @@ def test_each_node_trains_on_its_own_files_and_predicts(deploy, write_tickets, t
     result, sent = deploy([first, second])
     assert result["held_out"]["0"] == {"sample": 9}
     assert result["bytes_sent_per_agent"] and "missed_rounds" not in result
+    assert result["baseline_linear"] == 1 > result["baseline_commonest"]
     assert b"hidden" not in sent and b"topic" not in sent
     for node, file in (("node0", "test.csv"), ("node1", "hidden.csv")):
         assert main(["predict", file, "--device", node, "--to", f"{node}.jsonl"]) == 0
@@ -71,3 +78,30 @@ def test_a_node_runs_its_owners_reward(deploy, write_tickets, tmp_path):
 def test_a_node_without_data_names_its_config(deploy):
     with pytest.raises(RosterError, match="has no data for 'sample'.*keys of --node-config"):
         deploy([{}, {}])
+
+
+def test_a_node_learns_its_gain_and_sends_nothing(deploy, write_tickets, tmp_path, monkeypatch, capsys):
+    config = {"data": write_tickets(numbers=range(60))}
+    store = tmp_path / "mlflow.db"
+    deploy(
+        [config, config], "learner.supervised=4", "learner.weights=[1,3]", f"tracking.uri=sqlite:///{store}"
+    )
+    tracked = store.read_bytes()
+    empty_store(made(tmp_path / "node1/homes/run/.alone"))
+    controls = []
+
+    def run_here(recipe, folder, network, runtime):
+        controls.append(recipe)
+        play(recipe, folder)
+
+    monkeypatch.setattr(watched, "run_one", run_here)
+    words = ["eval", "--alone", "--device", "node1", "--json", "gain.json"]
+    assert main(words) == main(words) == 0
+    (control,) = controls
+    assert (control.agents, control.rounds, control.learner.supervised) == (1, 2, 6)
+    assert control.tasks.rows[0].source == config["data"]
+    assert json.loads((tmp_path / "gain.json").read_text())["alone"]["steps"] == 2
+    assert "gain from joining" in capsys.readouterr().out
+    assert store.read_bytes() == tracked and list_run_folders("recipe.json") == [tmp_path / "run"]
+    write_bindings(tmp_path / "node1", Bindings())
+    assert main(words) == 2 and "has no data" in capsys.readouterr().err

@@ -17,7 +17,7 @@ from symphony_fl.data.tables import DataError
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.tasks.task_sampler import TaskSampler
 from symphony_fl.sources.documents.corpus import has_prose_files
-from symphony_fl.sources.rows import inheritance
+from symphony_fl.sources.rows import baselines, inheritance
 from symphony_fl.sources.rows.label_counts import LabelCounts
 from symphony_fl.training.choices import Choice, ExplainedValues
 from symphony_fl.training.presets import select_parts
@@ -129,6 +129,11 @@ class Rows(Source):
 
     def build_skill(self, recipe: Recipe, rows: RowsOptions, **fields: Any) -> PromptAnswer:
         return self.skill(**fields, label_map=tuple(rows.label_map))
+
+    def score_baselines(self, skill: PromptAnswer, tasks: Sequence[Any]) -> dict[str, float]:
+        if not skill.labels or skill.metric == "reward":
+            return {}
+        return baselines.score_baselines(skill, tasks)
 
     def choose_shares(self, recipe: Recipe, skills: Sequence[PromptAnswer]) -> tuple[float, float]:
         if isinstance(options := recipe.selfplay, PromptsOptions):
