@@ -366,7 +366,7 @@ class Agent(BaseAgent):
         self.metrics |= {} if self._solutions else compared(self.state, report.attempts)
         self._store_episodes(report, round)
         if report.verdicts:
-            store_verdicts(self.home.folder, report.verdicts)
+            store_verdicts(self.home.folder, report.verdicts, round)
         self.earned = report.earned()
         names = name_reward_cells(self.recipe)
         self.level_scores = average_scores(

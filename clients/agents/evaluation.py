@@ -29,6 +29,7 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.rl.sampling import mean_by_skill
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+from symphony_fl.learning.tasks.task_sampler import write_held_out
 from symphony_fl.serving.confidence import write_curve
 from symphony_fl.society.calibration import calibration_error, fit
 from symphony_fl.storage.best_adapter import LAST_ADAPTER, read_best_adapter
@@ -51,7 +52,7 @@ def evaluation(
     if metrics and (best := read_best_adapter(folder)) is not None:
         _export_adapter(policy, folder / LAST_ADAPTER)
         policy.set(best.adapter)
-    if not (tasks := held_out_tasks(recipe)):  # all rows are protected
+    if not (tasks := write_held_out(policy, held_out_tasks(recipe))):  # all rows are protected
         _export_adapter(policy, folder / "adapter")
         return audit, ""
     start = time.perf_counter()
@@ -106,7 +107,8 @@ def held_out_accuracies(policy: Policy, recipe: Recipe, number: int) -> tuple[di
     completions/*                          for rows: see `Answers.describe_completions`
     reward/held_out, reward/clipped        with reward functions: the mean reward, and the share out of range
     """
-    answers = answer_tasks(policy, recipe, held_out_tasks(recipe), recipe.learner.max_new_tokens)
+    tasks = write_held_out(policy, held_out_tasks(recipe))
+    answers = answer_tasks(policy, recipe, tasks, recipe.learner.max_new_tokens)
     return _summarize_answers(answers, recipe, number)
 
 

@@ -83,12 +83,16 @@ class Answers:
         The names reach the server. A rare name may be private data instead of a schema, and is left out.
         """
         scores: dict[str, list[float]] = defaultdict(list)
+        public: set[str] = set()
         for index, (task, total) in enumerate(zip(self.tasks, self.scores, strict=True)):
             if isinstance(skill := get_skill(task.skill), PromptAnswer):
+                public.update(map(clean_metric_name, skill.list_public_fields()))
                 text = self.by_index[index].text if index in self.by_index else ""
                 for name, score in skill.break_down(task, text, total).items():
                     scores[clean_metric_name(name)].append(score)
-        common = [name for name in scores if len(scores[name]) >= max(3, len(self.tasks) / 10)]
+        common = [
+            name for name in scores if name in public or len(scores[name]) >= max(3, len(self.tasks) / 10)
+        ]
         names = sorted(common, key=lambda name: -len(scores[name]))[:MAX_FIELDS]
         return {name: fmean(scores[name]) for name in names}
 

@@ -19,6 +19,7 @@ from symphony_fl.config.learning import (
 )
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
+from symphony_fl.config.rows import PROPOSER_INPUTS
 from symphony_fl.learning.skills import SKILLS
 from symphony_fl.learning.skills.base import ProposingSkill, TeachableSkill, needs_label_check
 from symphony_fl.learning.tasks.task_sharing import can_be_shared
@@ -96,9 +97,9 @@ def check_selfplay(recipe: Recipe) -> None:
     options = recipe.selfplay
     named = f"selfplay = {options.name!r}"
     for rows in recipe.tasks.rows:
-        for key, proposer in (("unlabelled", "votes"), ("writer", "queries")):
-            if getattr(rows, key) and recipe.selfplay.name != proposer:
-                raise RecipeError(f"tasks.rows.{key} (--{key}): needs selfplay={proposer}")
+        for key, proposers in PROPOSER_INPUTS.items():
+            if getattr(rows, key) and recipe.selfplay.name not in proposers:
+                raise RecipeError(f"tasks.rows.{key} (--{key}): needs selfplay={proposers[0]}")
     if options.name == "none":
         return
     if recipe.tasks.turns:

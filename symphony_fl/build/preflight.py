@@ -26,6 +26,7 @@ from symphony_fl.build.sources import (
 from symphony_fl.config.learning import CellsOptions, LearnerOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError
+from symphony_fl.config.rows import PROPOSER_INPUTS
 from symphony_fl.data.conversations import has_chat_markup
 from symphony_fl.data.names import list_names
 from symphony_fl.data.turns import THINK_END
@@ -149,10 +150,10 @@ def _warn_about_settings(recipe: Recipe, report: Report) -> None:
             "try learner.learning_rate=5e-4"
         )
     for rows in map(localize_rows, recipe.tasks.rows):  # a device's bindings serve every run
-        for key, proposer in (("unlabelled", "votes"), ("writer", "queries")):
-            if getattr(rows, key) and recipe.selfplay.name != proposer:
+        for key, proposers in PROPOSER_INPUTS.items():
+            if getattr(rows, key) and recipe.selfplay.name not in proposers:
                 report(
-                    f"warning: --{key} {rows.name} is not used, because the run does not set selfplay={proposer}"
+                    f"warning: --{key} {rows.name} is not used, because the run does not set selfplay={proposers[0]}"
                 )
     if recipe.tasks.rows and isinstance(recipe.selfplay, CellsOptions) and recipe.selfplay.bootstrap:
         report(

@@ -245,7 +245,7 @@ def _list_required_options(recipe: Recipe) -> str:
 
     words = [] if (model := name_model(recipe)) in SHIPPED_MODELS else ["--model", model]
     for rows in recipe.tasks.rows:
-        if not rows.generated_tasks:
+        if rows.needs_data:
             words += ["--data", f"{rows.name}=FILE"]
         if rows.test or recipe.privacy.epsilon:
             words += ["--test", f"{rows.name}=TEST_FILE"]

@@ -255,7 +255,7 @@ def _list_member_inputs(recipe: Recipe) -> list[str]:
     """Return the options by which a member names its files for this task."""
     rows = recipe.tasks.rows[0]
     words = []
-    if not rows.generated_tasks:
+    if rows.needs_data:
         words += ["--public" if rows.public else "--data", "FILE"]
     if recipe.privacy.epsilon:
         words += ["--test", "PUBLIC_FILE"]

@@ -150,7 +150,7 @@ class Allowed:
                 "or --data for private rows)"
             )
         training = [path for path in (rows.source, *rows.files) if path]
-        if not (training or rows.generated_tasks) and rows.name not in self.bindings.data:
+        if rows.needs_data and not training and rows.name not in self.bindings.data:
             raise RecipeError(
                 f"tasks.rows: this device has no data for {rows.name!r} (symphony up --data {rows.name}=PATH)"
             )

@@ -358,6 +358,19 @@ class QueriesOptions(ComponentOptions):
     )
 
 
+class RequestsOptions(ComponentOptions):
+    """Calls are sampled from the tools of `tasks.rows`, and the model writes requests for them."""
+
+    name: Literal["requests"] = "requests"
+    summary: ClassVar[str] = "on: requests are written for sampled calls"
+    group: int = option(3, "requests that are written for each call", low=2, high=64)
+    weight: float = option(
+        0.2, "weight of the proposer's GRPO loss; 0: the base model writes", low=0, high=100
+    )
+    unserved: float = option(0.1, "share of requests that no tool serves", low=0, high=0.4)
+    incomplete: float = option(0.05, "share of requests that lack a required value", low=0, high=0.4)
+
+
 class VotesOptions(ComponentOptions):
     """The solver's confident votes label the rows of `tasks.rows` that have no answer."""
 
@@ -399,6 +412,7 @@ registry.add(
         QueriesOptions,
         VotesOptions,
         PromptsOptions,
+        RequestsOptions,
     ),
 )
 

@@ -6,6 +6,8 @@ from typing import Literal
 
 from symphony_fl.config.option import Options, option
 
+PROPOSER_INPUTS = {"unlabelled": ("votes",), "writer": ("queries", "requests")}
+"""Options of rows, with the choices of `selfplay` that use them."""
 MAX_LABELS = 200
 MAX_DESCRIPTION = 200  # characters
 MAX_EXAMPLES = 128
@@ -18,7 +20,7 @@ class RowsOptions(Options):
     name: str = option("", "name of the skill")
     kind: str = option(
         "",
-        "`environments`, or a plug-in's kind of source; empty: rows, `documents`, or a database (metric=sql)",
+        "`environments`, `tools`, or a plug-in's kind; empty: rows, `documents`, or a database (metric=sql)",
     )
     description: str = option(
         "",
@@ -115,8 +117,8 @@ class RowsOptions(Options):
     )
     writer: str = option(
         "",
-        "writer of the generated queries' questions (selfplay=queries): self, a chat model, or an OpenAI-compatible "
-        "endpoint as URL#MODEL, which receives names and values of the database; empty: templates",
+        "writer of a database's questions or of requests for tools: self, a chat model, or an OpenAI-compatible "
+        "endpoint as URL#MODEL, which receives their names and values; empty: templates",
     )
     linking: Literal["words", "auto", "full"] = option(
         "words",
@@ -158,7 +160,7 @@ class RowsOptions(Options):
     )
     tools: list[str] = option(
         [],
-        "files or modules whose public functions are tools, file.py:NAME for some, or JSON files of MCP servers",
+        "files or modules whose public functions are tools, file.py:NAME for some, or JSON of MCP servers or schemas",
     )
     episodes: Literal["plain", "auto"] = option(
         "plain",
@@ -187,6 +189,11 @@ class RowsOptions(Options):
     def has_tools(self) -> bool:
         """Whether tasks are played as episodes with an environment or tools."""
         return bool(self.env or self.tools)
+
+    @property
+    def needs_data(self) -> bool:
+        """Whether the tasks come from a file or a database, and not from an environment or from tools alone."""
+        return not self.generated_tasks and self.kind != "tools"
 
     @property
     def is_database(self) -> bool:

@@ -22,7 +22,7 @@ from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptA
 from symphony_fl.learning.skills.questions import QuestionSkill
 from symphony_fl.learning.skills.reward_functions import RewardFunctions
 from symphony_fl.learning.skills.text import find_marked_answer, without_thoughts
-from symphony_fl.learning.tasks.task_sampler import held_out
+from symphony_fl.learning.tasks.task_sampler import held_out, write_held_out
 from symphony_fl.serving.answer_reader import AnswerReader
 from symphony_fl.serving.replies import TextSkill, render_input, select_skill
 
@@ -92,7 +92,7 @@ def evaluate_adapter(
             skill = select_skill(recipe, skill_name)
             tasks, prompts = _prepare_dataset(policy, recipe, skill, source, changes or {}, limit, report)
         else:
-            tasks = _draw_held_out(recipe, skill_name, changes or {})[:limit]
+            tasks = write_held_out(policy, _draw_held_out(recipe, skill_name, changes or {}))[:limit]
             for name in sorted({task.skill for task in tasks}):
                 if (
                     isinstance(owner := get_skill(name), PromptAnswer)

@@ -1,4 +1,4 @@
-"""The bundled kinds of source: rows/, documents/, databases/ and environments/. Only the registry imports them."""
+"""The bundled kinds of source: rows, documents, databases, environments and tools. Only the registry imports them."""
 
 from symphony_fl.registry import register
 
@@ -9,6 +9,7 @@ def register_sources() -> None:
     from symphony_fl.sources.documents.source import DOCUMENTS
     from symphony_fl.sources.environments.source import ENVIRONMENTS
     from symphony_fl.sources.rows.source import ROWS
+    from symphony_fl.sources.tools.source import TOOLS
 
-    for source in (ROWS, DOCUMENTS, DATABASES, ENVIRONMENTS):
+    for source in (ROWS, DOCUMENTS, DATABASES, ENVIRONMENTS, TOOLS):
         register("sources", source)

@@ -13,6 +13,8 @@ from symphony_fl.storage.versions import add_version, check_version
 FILE = "proposals.json"
 MAX_STORED = 50  # of accepted proposals, and of rejected ones
 MAX_CHARACTERS = 1000
+ROUND_SAMPLE = 3  # accepted proposals of a round, besides one rejected
+MAX_ROUNDS = 50  # with a sample: the first, and the latest
 
 
 class Verdict(NamedTuple):
@@ -36,7 +38,24 @@ def read_verdicts(folder: Path) -> list[Verdict]:
         return []
 
 
-def store_verdicts(folder: Path, verdicts: Iterable[Verdict]) -> None:
+def read_round_samples(folder: Path) -> dict[int, list[Verdict]]:
+    """Return a few checked proposals of each round; none if the file has none. Raises FormatError."""
+    try:
+        values = json.loads((folder / FILE).read_bytes())
+        check_version(values, folder / FILE)
+        return {int(round): [Verdict(*row) for row in rows] for round, rows in values["rounds"]}
+    except (FileNotFoundError, ValueError, KeyError, TypeError):
+        return {}
+
+
+def _sample_round(verdicts: list[Verdict]) -> list[Verdict]:
+    """Return accepted proposals with different answers, and a rejected one."""
+    accepted = {verdict.answer: verdict for verdict in verdicts if not verdict.fault}
+    rejected = [verdict for verdict in verdicts if verdict.fault]
+    return [*list(accepted.values())[:ROUND_SAMPLE], *rejected[:1]]
+
+
+def store_verdicts(folder: Path, verdicts: Iterable[Verdict], round: int = 0) -> None:
     """Add checked self-play proposals to the folder's `proposals.json`, without duplicates.
 
     Texts are cut to `MAX_CHARACTERS`. Only the last `MAX_STORED` accepted ones, and as many rejected, are retained.
@@ -48,4 +67,6 @@ def store_verdicts(folder: Path, verdicts: Iterable[Verdict]) -> None:
     distinct = dict.fromkeys([*read_verdicts(folder), *new])
     accepted = [verdict for verdict in distinct if not verdict.fault][-MAX_STORED:]
     rejected = [verdict for verdict in distinct if verdict.fault][-MAX_STORED:]
-    write_json(folder / FILE, add_version({"verdicts": accepted + rejected}, FILE))
+    first, *later = sorted((read_round_samples(folder) | {round: _sample_round(new)}).items())
+    values = {"verdicts": accepted + rejected, "rounds": [first, *later[1 - MAX_ROUNDS :]]}
+    write_json(folder / FILE, add_version(values, FILE))

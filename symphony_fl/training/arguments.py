@@ -178,9 +178,12 @@ def _collect_row_options(request: TrainRequest) -> dict[str, Any]:
 
     Raises LocalRecipeError for missing data or conflicting arguments.
     """
-    if not (named := [*request.data, request.rows.get("env", "").rpartition(":")[2]])[0]:
+    tools = [entry.rpartition(":")[0] or entry for entry in request.rows.get("tools") or ()]
+    if not (
+        named := list(filter(None, [*request.data, request.rows.get("env", "").rpartition(":")[2], *tools]))
+    ):
         raise LocalRecipeError(
-            "train: name a data file, a folder, a hub dataset, or an --env that generates tasks"
+            "train: name a data file, a folder, a hub dataset, --tools, or an --env that generates tasks"
         )
     several = len(request.data) > 1
     has_idle_test = request.rows.get("test") and not asks_for_privacy(request.overrides)

@@ -121,6 +121,8 @@ def _report_device_needs(recipe: Recipe, report: Report) -> None:
     rows = recipe.tasks.rows[0]
     flag = "--public" if rows.public and recipe.cohorts.share else "--data"
     needed = f"{flag} {rows.name}=PATH" if rows.source else f"--env {rows.name}=FILE.py:CLASS"
+    if rows.tools and not (rows.source or rows.env):
+        needed = f"--tools {rows.name}=PATH"
     report(f"the recipe's template and labels are sent to the devices; each needs {needed}")
 
 

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from symphony_fl.learning.prompts.tool_formats import Call, ToolFormat, Turn
 
 MAX_TOKEN_CHARACTERS = 32  # bounds the text that is tokenized to cut a result
+BRIEF_TOKENS = 10
 CUT = " [cut]"
 ENDINGS = {
     "turns": "reached the limit of turns (tasks.rows.max_turns)",
@@ -57,6 +58,8 @@ class Scenario:
     follow_ups : the user's further messages, each of which follows a reply.
     demonstration : the messages after the prompt in a right episode, if one is known.
     needs_reply : the reply may be judged, so the model may write it after the environment is done.
+    last_turn : the turn, from 1, whose results end the episode; 0 for none.
+    brief_from : the turn, from 1, from which a reply stops after `BRIEF_TOKENS`, since it is not judged; 0 for none.
     """
 
     load: Callable[[], Toolkit]
@@ -70,6 +73,8 @@ class Scenario:
     follow_ups: Sequence[str] = ()
     demonstration: Sequence[Mapping[str, Any]] = ()
     needs_reply: bool = True
+    last_turn: int = 0
+    brief_from: int = 0
 
 
 class Episode:
@@ -152,6 +157,17 @@ class Episode:
             self.reply = turn.text
         return turn
 
+    def can_stop_reply(self, ids: Sequence[int]) -> bool:
+        """Return whether the start of a turn shows that it is a reply whose rest does not matter."""
+        if len(ids) != BRIEF_TOKENS or not 0 < self.scenario.brief_from <= self.turns + 1:
+            return False
+        turn = self.scenario.format.read_turn(ids, [*self.prompt_ids, *self.ids], self.signatures)
+        return " " in turn.text and not (turn.calls or turn.problem)
+
+    def may_continue(self) -> bool:
+        """Return whether another turn can follow the last one."""
+        return not self.ending and self.turns != self.scenario.last_turn
+
     def is_done(self) -> bool:
         """Return whether the environment has ended the episode. No tool runs after that."""
         return self._can_finish and self.toolkit.is_done(self.instance)
@@ -162,6 +178,8 @@ class Episode:
         def run() -> Any:
             if call["name"] not in self.tools:
                 raise ValueError(f"Tool {call['name']} not found.")
+            if self.tools[call["name"]].is_declared and self.scenario.is_request:
+                raise ValueError(f"{call['name']} was not executed, because only its schema is known")
             return self.tools[call["name"]].call(deepcopy(call["arguments"]))
 
         if self.scenario.is_request:
@@ -186,12 +204,12 @@ class Episode:
         texts = [(name, self._describe_result(result)) for name, result in results]
         self.steps += [("result", text) for _, text in texts]
         messages = [{"role": "tool", "name": name, "content": text} for name, text in texts]
-        if self.is_done():
+        if is_done := self.is_done():
             self._follow_ups.clear()
-            if not self.scenario.needs_reply:
-                self.messages += messages
-                self.ending = "done"
-                return
+        if self.turns == self.scenario.last_turn or (is_done and not self.scenario.needs_reply):
+            self.messages += messages
+            self.ending = "done"
+            return
         self._show(self.scenario.format.encode_results(texts), messages, limit)
 
     def _show(self, ids: list[int], messages: list[dict[str, Any]], limit: int) -> None:

@@ -6,6 +6,7 @@ import dis
 import inspect
 import sys
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from functools import partial
 from itertools import pairwise
 from pathlib import Path
@@ -19,7 +20,8 @@ from symphony_fl.learning.environments.frameworks import (
     is_tool_object,
 )
 from symphony_fl.learning.environments.functions import FunctionSchema
-from symphony_fl.learning.environments.tools import Tool, ToolkitError
+from symphony_fl.learning.environments.servers.settings import read_json
+from symphony_fl.learning.environments.tools import NOT_EXECUTED, Tool, ToolkitError
 from symphony_fl.learning.environments.worker import Worker, get_worker
 from symphony_fl.learning.skills.reward_functions import describe_error
 from symphony_fl.learning.skills.reward_imports import import_source
@@ -82,6 +84,27 @@ def load_tools(entry: str, *, finds_objects: bool) -> list[Tool | type]:
     if not members:
         raise ToolkitError(f"--tools {entry}: has no public function; name a class or a list as FILE.py:NAME")
     return [_convert_member(entry, one, getattr(one, "__name__", "")) for one in members]
+
+
+def load_declarations(entry: str) -> list[Tool]:
+    """Return the tools of a JSON file of schemas; none for a file of servers. Raises ToolkitError."""
+    content = read_json(Path(entry).expanduser())
+    if isinstance(content, dict):
+        if content.keys() & {"mcpServers", "servers"}:
+            return []
+        is_single = bool(content.keys() & {"name", "function"})
+        content = content.get("tools", content.get("functions", [content] if is_single else None))
+    tools = []
+    for number, item in enumerate(content if isinstance(content, list) else (), start=1):
+        try:
+            tool = convert_pair(item, lambda **arguments: NOT_EXECUTED)
+        except ToolkitError as error:
+            raise ToolkitError(f"--tools {entry}, item {number}: {error}") from None
+        except (AttributeError, TypeError, ValueError):
+            fix = "must be an object with a name, a description and a JSON Schema as parameters"
+            raise ToolkitError(f"--tools {entry}, item {number}: {fix}") from None
+        tools.append(replace(tool, is_declared=True))
+    return tools
 
 
 def _list_own_members(module: ModuleType, finds_objects: bool) -> list[Any]:

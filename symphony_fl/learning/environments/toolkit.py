@@ -33,6 +33,7 @@ from symphony_fl.learning.environments.loading import (
     has_cleanup,
     import_code,
     list_methods,
+    load_declarations,
     load_factories,
     load_tools,
 )
@@ -71,7 +72,9 @@ class Toolkit:
         self._label = f"--env {env}" if env else "--tools"
         files = [entry for entry in tools if not is_json_file(entry)]
         self._members = [one for entry in files for one in load_tools(entry, finds_objects=not is_plain)]
-        self.servers = [one for entry in tools if is_json_file(entry) for one in load_servers(entry)]
+        declared = {entry: load_declarations(entry) for entry in tools if is_json_file(entry)}
+        self._members += [one for members in declared.values() for one in members]
+        self.servers = [one for entry in tools if declared.get(entry) == [] for one in load_servers(entry)]
         names = [server.name for server in self.servers]
         if len(set(names)) < len(names):
             raise ToolkitError(f"--tools: two servers are named {mode(names)!r}; rename one")

@@ -16,6 +16,7 @@ Signature = dict[str, Any]
 
 Arguments = dict[str, Any]
 
+NOT_EXECUTED = "ok"  # the result, in training, of a valid call that may not or cannot run
 MAX_SCHEMA_CHARACTERS = 65_536
 MAX_SCHEMA_NODES = 2000  # with its references expanded
 _OMITTED = ("title", "$schema", "$id", "$defs", "definitions", "discriminator")  # they tell a model nothing
@@ -39,12 +40,14 @@ class Tool:
     call : validates the arguments, and returns the result or an awaitable. Its errors are shown to the model.
     is_remote : `call` runs none of the user's code, and keeps its own time limit.
     function : the Python function behind `call`, if there is one.
+    is_declared : it has only a schema, so `call` only validates.
     """
 
     signature: Signature
     call: Callable[[Arguments], Any]
     is_remote: bool = False
     function: Callable[..., Any] | None = None
+    is_declared: bool = False
 
     def __call__(self, /, **arguments: Any) -> Any:
         return self.call(arguments)

@@ -23,13 +23,14 @@ R non-padding tokens among the B n new ones.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import accumulate
 from typing import Any, NamedTuple
 
 import torch
 from torch.nn.functional import embedding, linear, scaled_dot_product_attention, silu
 
+from symphony_fl.learning.model.frozen_prefix import FrozenPrefix, load_prefix, measure_prefix
 from symphony_fl.learning.model.heap import checkpoint_layer, trim_heap
 from symphony_fl.learning.model.key_values import ForkingKeyValues, KeyValues
 from symphony_fl.learning.model.memory_budget import QUERY_BLOCK
@@ -138,6 +139,13 @@ class Llama:
     def project(self, states: torch.Tensor) -> torch.Tensor:
         """Return the logits [..., V] of final states [..., hidden]."""
         return self.apply(self.head, _scale(states, self.multipliers.logits))
+
+    def count_frozen_layers(self) -> int:
+        """Return the number of layers below the first adapted one; 0 without an adapter."""
+        for index, layer in enumerate(self.layers):
+            if any(one.a is not None for one in (layer.qkv, layer.out, layer.gate_up, layer.down)):
+                return index
+        return 0
 
     @property
     def is_wide(self) -> bool:
@@ -273,11 +281,48 @@ def _run_layers(
         )
         return torch.add(x, gated, alpha=llama.multipliers.residual)
 
-    for layer_index in range(len(llama.layers)):
+    first = 0
+    if (
+        llama.is_wide
+        and (length := measure_prefix(mask, ids.shape[1]))
+        and (first := llama.count_frozen_layers())
+    ):
+        x = _run_frozen_layers(
+            replace(llama, layers=llama.layers[:first]), ids, mask, positions, cache, length
+        )
+    for layer_index in range(first, len(llama.layers)):
         if llama.is_wide and (layer_index == 0 or ids.shape[1] > 1):
             trim_heap()
         x = checkpoint_layer(apply_layer, x, layer_index) if checkpointed else apply_layer(x, layer_index)
     return tokens, x
+
+
+@torch.no_grad()
+def _run_frozen_layers(
+    frozen: Llama,
+    ids: torch.Tensor,
+    mask: torch.Tensor,
+    positions: torch.Tensor,
+    cache: KeyValues | None,
+    length: int,
+) -> torch.Tensor:
+    """Return the states [R, hidden] of one row whose first ``length`` tokens may have been read before."""
+    start = ids[:, :length]
+
+    def read() -> FrozenPrefix:
+        own = KeyValues()
+        states = _run_layers(frozen, start, torch.ones_like(start), positions[:, :length], own)[1]
+        return FrozenPrefix(states, [(keys.contiguous(), values) for keys, values in own.layers])
+
+    prefix = load_prefix(frozen.embedding, (len(frozen.layers), *start[0].tolist()), read)
+    whole = KeyValues()
+    whole.layers = list(prefix.layers)
+    later = mask if mask.dim() == 2 else mask[:, :, length:]
+    rest = _run_layers(frozen, ids[:, length:], later, positions[:, length:], whole)[1]
+    if cache is not None:
+        for index, (keys, values) in enumerate(whole.layers):
+            cache.append(index, keys, values)
+    return torch.cat([prefix.states, rest])
 
 
 def _project_gated(llama: Llama, down: Projection, gate_up: torch.Tensor) -> torch.Tensor:

@@ -118,8 +118,9 @@ def play_episodes(
                 ids.append(token)
                 scores.append(logprob)
                 is_full = len(episode.ids) + len(ids) >= limit or (is_late is not None and is_late(row))
-                if token in ends or is_full or len(ids) >= episode.limits.turn_tokens:
-                    if token in ends:
+                is_complete = token in ends or episode.can_stop_reply(ids)
+                if is_complete or is_full or len(ids) >= episode.limits.turn_tokens:
+                    if is_complete:
                         ending = ""
                     elif is_full:
                         ending = "tokens"
@@ -128,7 +129,7 @@ def play_episodes(
                     turns[row] = episode.add_turn(ids, scores, ending)
                     lengths[row] = len(episode.ids)
             if writing := [row for row in writing if row not in turns]:
-                waiting = [row for row in turns if allows_gaps and not active[row].ending]
+                waiting = [row for row in turns if allows_gaps and active[row].may_continue()]
                 reader.extend({row: written[row][0][-1:] for row in writing} | {row: [] for row in waiting})
         end_detours(episodes)
         answer_calls({active[row]: turns[row] for row in active if not active[row].ending}, limit)

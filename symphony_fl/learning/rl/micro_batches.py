@@ -95,10 +95,15 @@ def _split_trees(plan: MemoryPlan, tokens: Tokens, mode: Mode, max_rows: int) ->
     max_nodes = shared + max(shared, TREE_TOKENS)
     tree = TokenTree()
     start = 0
+    keys = distinct_rows(*tokens)[1].tolist()
     for row, (prompt, completion) in enumerate(tokens.list_rows()):
         check_fit(plan.shape, len(prompt) + len(completion), plan.budget)
         tree.add_row(prompt, completion)
-        is_full = row - start >= max_rows or len(tree) > max_nodes or not _fits_tree(plan, mode, tree)
+        is_full = (
+            len(set(keys[start : row + 1])) > max_rows
+            or len(tree) > max_nodes
+            or not _fits_tree(plan, mode, tree)
+        )
         if is_full and row > start:
             yield slice(start, row)
             start = row

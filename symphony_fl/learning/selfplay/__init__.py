@@ -5,5 +5,6 @@ bootstrap.py         how a model learns the form of a proposal; common_start.py:
 row_selfplay.py      new inputs for the answers of a user's rows
 gate.py              the share of self-play, from the score on validation rows
 label_check.py       the round-trip check of labels that no program computes
+chat_writer.py       another model as the writer
 scoring.py           the statistics and scoring that all proposers share
 """

@@ -10,7 +10,8 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Sequence
 from functools import lru_cache
-from typing import Protocol
+from itertools import groupby
+from typing import Any, Protocol
 
 import numpy as np
 
@@ -49,6 +50,16 @@ def held_out(skills: Sequence[str], per_skill: int, seed: int) -> list[Task]:
     for name in skills:
         tasks += _get_held_out(get_skill(name), per_skill, seed)
     return tasks
+
+
+def write_held_out(policy: Any, tasks: Sequence[Task]) -> list[Task]:
+    """Return the result of `held_out` with the wording that any skill leaves to the model."""
+    written: list[Task] = []
+    for name, group in groupby(tasks, key=lambda task: task.skill):
+        skill = get_skill(name)
+        own = list(group)
+        written += skill.write_tasks(policy, own) if isinstance(skill, PromptAnswer) else own
+    return written
 
 
 def held_out_level(skill: str, difficulty: int, count: int, seed: int) -> list[Task]:

@@ -17,6 +17,7 @@ from symphony_fl.data.units import Unit
 from symphony_fl.learning.environments.arguments import match_name
 from symphony_fl.learning.environments.episode import FAILURES, Episode, Limits, Scenario, Transcript
 from symphony_fl.learning.environments.toolkit import ROUTE, RouteError, Toolkit, load_toolkit
+from symphony_fl.learning.environments.tools import Signature
 from symphony_fl.learning.environments.worker import get_worker
 from symphony_fl.learning.prompts.short_calls import parse_calls, to_identifier
 from symphony_fl.learning.skills.base import SkillError, Task
@@ -116,6 +117,10 @@ class EnvironmentSkill(PromptAnswer):
         messages = task.example.columns.get(MESSAGES) if task.example and task.example.number else None
         return list(messages or super().chat(task))
 
+    def select_tools(self, task: Task, signatures: list[Signature]) -> list[Signature]:
+        """Return those of the tools that a task's prompt offers."""
+        return signatures
+
     def render(self, form: TaskForm, base: Any, task: Task, history: Sequence[tuple[str, str]]) -> Prompt:
         from symphony_fl.learning.prompts.targets import close_reasoning
         from symphony_fl.learning.prompts.tool_formats import choose_tool_format
@@ -131,7 +136,7 @@ class EnvironmentSkill(PromptAnswer):
             )
             row = cell | {"seed": 0} | row
         toolkit.bind(row, pads=True)  # so that a bad cell costs its row, not the batch
-        signatures = toolkit.signatures[toolkit.route(row)]
+        signatures = self.select_tools(task, toolkit.signatures[toolkit.route(row)])
         cells = task.example.columns if task.example and not self.is_plain else {}
         if not self.is_plain:  # the run's tools replace those that the row lists
             messages, _ = tool_format.convert_messages(messages)

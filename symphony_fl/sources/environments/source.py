@@ -30,6 +30,7 @@ from symphony_fl.training.choices import ExplainedValues
 from symphony_fl.training.presets import select_parts
 
 if TYPE_CHECKING:
+    from symphony_fl.learning.prompts.tool_formats import ToolFormat
     from symphony_fl.learning.selfplay.common_start import Teacher
     from symphony_fl.training.duration import Costs
 
@@ -46,7 +47,9 @@ class Environments(Source):
 
     name = "environments"
     noun = "an environment or tools (kind: environments)"
-    own_options = (
+    skill: type[EnvironmentSkill] = EnvironmentSkill
+    selfplay = "none"  # the only choice
+    own_options: tuple[str, ...] = (
         "env",
         "tools",
         "episodes",
@@ -56,7 +59,7 @@ class Environments(Source):
         "warm_start_tools",
         *_LIMITS,
     )
-    unused_options = ("documents", "labels", "stop", "multiline", "unlabelled")
+    unused_options: tuple[str, ...] = ("documents", "labels", "stop", "multiline", "unlabelled")
     exported_options = (
         *("name", "kind", "metric", "prompt", "template", "layout", "max_new_tokens", "generated_tasks"),
         *_LIMITS,
@@ -79,12 +82,7 @@ class Environments(Source):
         return {"generated_tasks": GENERATED_TASKS} | options | self.selector
 
     def infer_tasks(self, plan: PlanContext) -> Values:
-        from symphony_fl.learning.prompts.tool_formats import choose_tool_format
-
-        if not plan.chat:
-            raise LocalRecipeError(
-                f"{plan.model.name}: tools need a model with a chat template, such as an instruct one"
-            )
+        tool_format = load_format(plan)
         thinking = plan.recipe.tasks.thinking
         skill = cast(EnvironmentSkill, build_row_skill(plan.recipe, plan.recipe.tasks.rows[0]))
         try:
@@ -98,7 +96,6 @@ class Environments(Source):
         examples = sets[0].examples
         has_reward = toolkit.has_reward
         sample = examples[:: -(-len(examples) // SAMPLE_ROWS)]
-        tool_format = choose_tool_format(plan.model.tokenizer, thinking)
         values: Values = choose_limits(plan.model, tool_format, toolkit.signatures.values(), sample, thinking)
         answers = [one.answers for one in sample if one.answers]
         if not (has_reward or skill.rewards or answers):
@@ -119,13 +116,7 @@ class Environments(Source):
             values["prompt"] = examples.prompt_column
         if plan.given.get("levels") != "none":
             values["kinds"] = _choose_kinds(sets)
-        if not (thinking or tool_format.is_native or plan.recipe.adapter.start):
-            values["warm_start"] = WARM_START_STEPS
-        if plan.on_devices and plan.given.get("warm_start", values.get("warm_start")):
-            values["warm_start_tools"] = (
-                "invented"  # all devices need the same start, and their tools are private
-            )
-        return {"rows": [values | plan.given]}
+        return {"rows": [values | choose_warm_start(plan, tool_format) | plan.given]}
 
     def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
         parts = ["step", "loss", "penalty", "order"]
@@ -148,12 +139,19 @@ class Environments(Source):
         return ExplainedValues(choices)
 
     def describe(self, plan: PlanContext, recipe: Recipe) -> list[str]:
-        from symphony_fl.learning.prompts.tool_formats import choose_tool_format
+        lines = self.describe_tools(plan, recipe)
+        if getattr(recipe.learner, "supervised", 0):
+            lines.append(
+                "logs       an episode starts at the request, and the logged turns are supervised targets"
+            )
+        return lines
 
+    def describe_tools(self, plan: PlanContext, recipe: Recipe) -> list[str]:
+        """Return the plan's lines about the tools and the episodes."""
         rows = recipe.tasks.rows[0]
         toolkit = cast(EnvironmentSkill, build_row_skill(recipe, rows)).load_toolkit()
         names = list(dict.fromkeys(tool["name"] for tools in toolkit.signatures.values() for tool in tools))
-        is_native = choose_tool_format(plan.model.tokenizer, recipe.tasks.thinking).is_native
+        is_native = load_format(plan).is_native
         form = "in the model's own format" if is_native else "called as name(key=value)"
         lines = {"tools": f"{list_names(names)}, {form}", "kinds": list_names(rows.kinds)}
         if rows.kinds and plan.on_devices:
@@ -164,8 +162,6 @@ class Environments(Source):
         )
         if any(map(toolkit.can_close, toolkit.samples.values())):
             lines["episode"] += "; close() cleans up, and is not a tool"
-        if getattr(recipe.learner, "supervised", 0):
-            lines["logs"] = "an episode starts at the request, and the logged turns are supervised targets"
         if rows.warm_start:
             lines["warm start"] = (
                 f"{rows.warm_start} steps on made-up episodes with {rows.warm_start_tools} tools"
@@ -189,7 +185,7 @@ class Environments(Source):
             ("learner", isinstance(recipe.learner, GRPOOptions), "must be 'grpo'"),
             ("learner.supervised", not (teaches and recipe.privacy.epsilon), "must be 0 in a private run"),
             ("strategy", recipe.strategy.name != "centralized", "cannot be 'centralized'"),
-            ("selfplay", recipe.selfplay.name == "none", "must be 'none'"),
+            ("selfplay", recipe.selfplay.name == self.selfplay, f"must be {self.selfplay!r}"),
             ("feedback", recipe.feedback.name == "none", "must be 'none'"),
             ("tasks.prompt", recipe.tasks.prompt == "chat", "must be 'chat'"),
             (
@@ -217,14 +213,7 @@ class Environments(Source):
 
         if getattr(recipe.learner, "supervised", 0) and not _has_logs(skill):
             report(f"warning: {skill.path}: has no logs with calls, so learner.supervised has no effect here")
-        for server in skill.load_toolkit().servers:
-            if server.settings.allow is None:
-                raise SkillError(
-                    f"{server.label}: training calls tools with arbitrary arguments. Connect it to test data, and add "
-                    f'"allow": [...] with those that may run, or ["*"]. It has: {", ".join(server.validators)}'
-                )
-            for warning in server.list_warnings():
-                report(f"warning: {printable(warning, 800)}")
+        check_servers(skill, report)
         model = load_text_model(recipe.model.name, recipe.model.revision)
         form = task_form(recipe)
         for part in skill.list_parts()[: len(skill.files) or 1]:
@@ -247,7 +236,7 @@ class Environments(Source):
         skill.load_toolkit().close()
 
     def build_skill(self, recipe: Recipe, rows: RowsOptions, **fields: Any) -> EnvironmentSkill:
-        return EnvironmentSkill(
+        return self.skill(
             env=rows.env,
             tools=tuple(rows.tools),
             kinds=tuple(rows.kinds),
@@ -281,6 +270,40 @@ class Environments(Source):
 
 
 ENVIRONMENTS = Environments()
+
+
+def load_format(plan: PlanContext) -> ToolFormat:
+    """Return the model's format of calls. Raises RecipeError without a chat template."""
+    from symphony_fl.learning.prompts.tool_formats import choose_tool_format
+
+    if not plan.chat:
+        raise LocalRecipeError(
+            f"{plan.model.name}: tools need a model with a chat template, such as an instruct one"
+        )
+    return choose_tool_format(plan.model.tokenizer, plan.recipe.tasks.thinking)
+
+
+def choose_warm_start(plan: PlanContext, tool_format: ToolFormat) -> Values:
+    """Return the options of `tasks.rows` that teach the format of calls to a model without one."""
+    values: Values = {}
+    if not (plan.recipe.tasks.thinking or tool_format.is_native or plan.recipe.adapter.start):
+        values["warm_start"] = WARM_START_STEPS
+    # All devices need the same start, and their tools are private.
+    if plan.on_devices and plan.given.get("warm_start", values.get("warm_start")):
+        values["warm_start_tools"] = "invented"
+    return values
+
+
+def check_servers(skill: EnvironmentSkill, report: Report) -> None:
+    """Report doubtful settings of the MCP servers. Raises SkillError if one lacks its owner's permission."""
+    for server in skill.load_toolkit().servers:
+        if server.settings.allow is None:
+            raise SkillError(
+                f"{server.label}: training calls tools with arbitrary arguments. Connect it to test data, and add "
+                f'"allow": [...] with those that may run, or ["*"]. It has: {", ".join(server.validators)}'
+            )
+        for warning in server.list_warnings():
+            report(f"warning: {printable(warning, 800)}")
 
 
 def _has_logs(skill: EnvironmentSkill) -> bool:

@@ -73,7 +73,7 @@ def _choose_rate(draft: Draft) -> Choice:
     """Lower the rate with the root of the rows that the agents average in a step."""
     learner = draft.values["learner"]
     agents = 1 if draft.recipe.strategy.name == "isolated" else draft.recipe.agents
-    rows = agents * (learner.get("supervised") or learner["prompts"])
+    rows = agents * max(learner.get("supervised", 0), learner["prompts"])
     rate = learner["learning_rate"] * min(1.0, math.sqrt(rows / FULL_RATE_ROWS))
     return Choice(
         "learner.learning_rate", float(f"{rate:.2g}"), "A step on fewer rows is noisier, so it is shorter."
@@ -84,7 +84,7 @@ def _suits_whitening(facts: Facts, draft: Draft) -> bool:
     """Return whether the run is of a kind on which whitened steps are measured."""
     recipe = draft.recipe
     adapter = recipe.adapter
-    if recipe.learner.prompts or recipe.tasks.thinking or facts.has_other_models or _has_experts(facts):
+    if recipe.tasks.thinking or facts.has_other_models or _has_experts(facts):
         return False
     if adapter.kind != "lora" or adapter.targets != ["all-linear"] or (adapter.start and not adapter.layers):
         return False
@@ -92,7 +92,9 @@ def _suits_whitening(facts: Facts, draft: Draft) -> bool:
         return False
     if getattr(recipe.learner, "schedule", "") != "linear":  # steps of full length never settle
         return False
-    return bool(facts.rows.labels) or facts.rows.metric == "json"
+    if facts.source.suits_whitening:
+        return True
+    return not recipe.learner.prompts and (bool(facts.rows.labels) or facts.rows.metric == "json")
 
 
 def _has_experts(facts: Facts) -> bool:

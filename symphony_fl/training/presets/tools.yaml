@@ -55,3 +55,36 @@ demonstrations:
   values:
     learner.supervised: 8
   reason: A log shows the calls that sampling may never find.
+
+requests:
+  when: Tools without rows
+  values:
+    selfplay.name: requests
+    learner.steps: 1
+    learner.supervised: 20
+    learner.learning_rate: 0.004
+  reason: Each pass reads the tools' schemas, so one large step is cheaper than several small ones.
+
+solver:
+  when: Tools without rows, with sampling
+  values:
+    learner.prompts: 16
+    learner.samples: 4
+    learner.normalization: token
+    learner.scale_rewards: group
+    learner.supervised: 4
+    learner.supervise: unsolved
+    learner.supervised_weight: 0.5
+  reason: GRPO learns the calls that are sometimes sampled, and targets teach the others.
+
+weak_tools:
+  when: Tools without rows, with a shared curriculum
+  values:
+    reward.weight: 0.7
+  reason: Most requests go to the tools on which the network fails.
+
+held_out:
+  when: Tools without rows or test rows
+  values:
+    tasks.held_out: 80
+  reason: The model has to write these requests first.

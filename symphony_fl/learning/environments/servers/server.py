@@ -25,6 +25,7 @@ from symphony_fl.environment import format_install_command
 from symphony_fl.learning.environments.arguments import get_cell
 from symphony_fl.learning.environments.servers.settings import ServerSettings, read_servers
 from symphony_fl.learning.environments.tools import (
+    NOT_EXECUTED,
     Arguments,
     ServerError,
     Tool,
@@ -37,8 +38,6 @@ if TYPE_CHECKING:
     from symphony_fl.learning.environments.servers.connection import Connection
 
 logger = logging.getLogger(__name__)
-
-NOT_EXECUTED = "ok"  # the result, in training, of a valid call that the owner does not allow
 
 
 class Instance:

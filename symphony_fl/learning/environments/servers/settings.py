@@ -84,7 +84,7 @@ def read_servers(path: Path) -> dict[str, ServerSettings]:
     entries = content.get("mcpServers", content.get("servers")) if isinstance(content, dict) else None
     if not isinstance(entries, dict):
         raise ToolkitError(
-            f'--tools {path}: must have the form {{"mcpServers": {{NAME: {{"command": ...}}}}}}'
+            f'--tools {path}: must have the form {{"mcpServers": {{NAME: {{"command": ...}}}}}}, or list tool schemas'
         )
     servers = {}
     for name, entry in entries.items():

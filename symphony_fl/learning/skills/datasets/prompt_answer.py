@@ -275,6 +275,10 @@ class PromptAnswer:
             raise SkillError(". ".join([problem, *self._rows.examples.report()]))
         return tasks
 
+    def write_tasks(self, policy: Any, tasks: Sequence[Task]) -> Sequence[Task]:
+        """Return held-out tasks in their final wording, if the base model of `policy` writes that."""
+        return tasks
+
     def _draw_reserved(self, rng: np.random.Generator, count: int) -> list[Task]:
         """Draw up to `count` distinct tasks from the tenth of the training source that is held out."""
         reserved = self._rows.reserved
@@ -444,6 +448,10 @@ class PromptAnswer:
     def break_down(self, task: Task, completion: str, score: float) -> dict[str, float]:
         """Return the scores that are reported by name besides a completion's `score`: by default its fields'."""
         return self.verify_fields(task, completion)
+
+    def list_public_fields(self) -> Sequence[str]:
+        """Return the names of `break_down` that the recipe holds, which are reported however rare they are."""
+        return ()
 
     def score(
         self,

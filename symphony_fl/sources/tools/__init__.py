@@ -1,0 +1,13 @@
+"""Tools without tasks: a program samples calls, and the model writes requests for them (eq. 5 and 6).
+
+source.py     detection, defaults and checks
+skill.py      an agent's tools, their tasks and their scores; requests.py: real requests with their calls
+trials.py     calls outside episodes; results.py: the values in their results
+survey.py     the values that each parameter accepts, and the tools that provide ids
+values.py     arguments from a schema; chains.py: a call after those that provide its ids
+drafts.py     the subjects of requests, including those that need no call
+writing.py    the model's prompts for requests and for values
+checks.py     the faults of a request; words.py: the comparison of English words
+judge.py      equal calls or equal effects
+proposer.py   a round's requests, and their rewards
+"""

@@ -1,0 +1,152 @@
+"""The faults of a written request. A program finds them, so the proposer cannot gain by confusing the solver."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+
+from symphony_fl.learning.environments.tools import Signature
+from symphony_fl.sources.tools.drafts import INCOMPLETE, Draft
+from symphony_fl.sources.tools.values import Detail
+from symphony_fl.sources.tools.words import (
+    DIRECTIONS,
+    FILLERS,
+    NEGATIONS,
+    NUMBERS,
+    RELATIVE,
+    VERB_CONCEPTS,
+    find_concepts,
+    split_name,
+    split_words,
+    stem_word,
+)
+
+MAX_UNKNOWN_WORDS = 3  # that neither the tool nor the details explain
+_CODE = re.compile(r"[=_{}()<>\[\]|]|\b(action|details):", re.IGNORECASE)
+_VAGUE = frozenset(("get", "set"))
+
+
+def find_fault(request: str, draft: Draft, signatures: Mapping[str, Signature]) -> str:
+    """Return the reason why a request does not ask for exactly the draft; empty if it does."""
+    rest = _remove_texts(request, draft.details)
+    if rest is None:
+        return "missing_value"
+    if _CODE.search(rest) or not request.isprintable():
+        return "copied"
+    if not draft.tool:
+        return _check_unserved(request, draft, signatures)
+    words = [str(NUMBERS.index(one)) if one in NUMBERS else one for one in split_words(rest)]
+    if fault := _check_numbers(rest, words, draft) or _check_choices(words, draft.details):
+        return fault
+    known = _list_concepts(signatures[draft.tool]) | find_concepts(*(one.name for one in draft.details))
+    for value in draft.forbidden:
+        if find_concepts(str(value)) - known and _contains(words, value):
+            return "extra_value"
+    known |= find_concepts(*(str(one.value) for one in draft.details))
+    unknown = find_concepts(*words) - known - VERB_CONCEPTS
+    if len(unknown) > (0 if draft.kind == INCOMPLETE else MAX_UNKNOWN_WORDS):
+        return "extra_value"
+    is_clear = _singles_out_tool(request, draft, signatures) and not _confuses_amount(rest, draft)
+    return "" if is_clear else "ambiguous"
+
+
+def _remove_texts(request: str, details: Sequence[Detail]) -> str | None:
+    """Return the request without its free texts; None if it lacks one."""
+    texts = {one.value.casefold() for one in details if isinstance(one.value, str) and not one.choices}
+    request = request.casefold()
+    for text in sorted(texts, key=lambda text: (-len(text), text)):
+        request, count = re.subn(rf"(?<!\w){re.escape(text)}(?!\w)", " ", request)
+        if not count:
+            return None
+    return request
+
+
+def _contains(words: Sequence[str], phrase: object) -> bool:
+    """Return whether the words hold a phrase in any inflection."""
+    return f" {' '.join(map(stem_word, split_name(str(phrase))))} " in f" {' '.join(map(stem_word, words))} "
+
+
+def _check_numbers(text: str, words: Sequence[str], draft: Draft) -> str:
+    """Require each number once. One of several must stand near its parameter's name."""
+    details = [one for one in draft.details if type(one.value) in (int, float)]
+    stated = [one for one in words if one[0].isdecimal()]
+    for name, value, _ in details:
+        number = str(abs(value))
+        if number not in stated or (value < 0 and not re.search(rf"(-|minus ){number}", text)):
+            return "missing_value"
+        stated.remove(number)
+        position = words.index(number)
+        others = find_concepts(*(one.name for one in details if one.value != value)) - find_concepts(name)
+        following = find_concepts(*words[position + 1 : position + 2])
+        preceding = find_concepts(*words[max(0, position - 2) : position])
+        if others and (following & others or not find_concepts(name) & (following | preceding)):
+            return "ambiguous"
+    in_choices = {word for one in draft.details if one.choices for word in split_words(one.value)}
+    return "extra_value" if set(stated) - in_choices else ""
+
+
+def _check_choices(words: Sequence[str], details: Sequence[Detail]) -> str:
+    """Require each choice and truth value, and no other choice."""
+    chosen = [word for one in details if one.choices for word in split_name(str(one.value))]
+    is_negated = any(one.value is False for one in details)
+    for name, value, choices in details:
+        if isinstance(value, bool):
+            is_named = _contains(words, name) or find_concepts(name) & find_concepts(*words) or "off" in words
+            if not is_named or bool(NEGATIONS.intersection(words)) != is_negated:
+                return "missing_value"
+        elif choices and isinstance(value, str):
+            others = [one for one in choices if not _contains(chosen, one) and str(one) not in FILLERS]
+            verbs = find_concepts(*words) & RELATIVE
+            if not (_contains(words, value) or verbs & _find_direction(value)):
+                return "missing_value"
+            if any(
+                _contains(words, one) or verbs & _find_direction(one) - _find_direction(value)
+                for one in others
+            ):
+                return "extra_value"
+    return ""
+
+
+def _find_direction(choice: object) -> set[str]:
+    """Return the concept of adding or removing that a choice expresses, if any."""
+    return find_concepts(DIRECTIONS.get(str(choice).casefold(), str(choice))) & RELATIVE
+
+
+def _confuses_amount(request: str, draft: Draft) -> bool:
+    """Return whether a request says "to 5" for a change by 5, or the reverse."""
+    changes = _find_direction(draft.tool) or any(
+        _find_direction(one.value) for one in draft.details if one.choices
+    )
+    if changes or "by" in split_words(draft.action):
+        return bool(re.search(r"\bto \d", request))
+    return split_name(draft.tool)[:1] == ["set"] and bool(re.search(r"\bby \d", request))
+
+
+def _list_concepts(signature: Signature) -> set[str]:
+    return find_concepts(signature["name"], signature["description"])
+
+
+def _singles_out_tool(request: str, draft: Draft, signatures: Mapping[str, Signature]) -> bool:
+    """Return whether a request names its action, and fits it better than any tool that takes the same details."""
+    stated = find_concepts(request)
+    own = _list_concepts(signatures[draft.tool])
+    has_choice = any(one.choices for one in draft.details)
+    if not (stated & own) - _VAGUE:
+        return False
+    if not has_choice and stated & RELATIVE != find_concepts(draft.tool, draft.action) & RELATIVE:
+        return False
+    names = {one.name for one in draft.details}
+    for name, other in signatures.items():
+        if _find_direction(name) - stated:  # a request for it would say so
+            continue
+        takes_details = names <= other["parameters"]["properties"].keys()
+        is_rival = takes_details and names >= set(other["parameters"].get("required", ()))
+        if name != draft.tool and is_rival and len(stated & _list_concepts(other)) >= len(stated & own):
+            return False
+    return True
+
+
+def _check_unserved(request: str, draft: Draft, signatures: Mapping[str, Signature]) -> str:
+    nouns = find_concepts(request) - VERB_CONCEPTS
+    is_related = any(nouns & _list_concepts(one) for one in signatures.values())
+    return "ambiguous" if is_related or not nouns & find_concepts(draft.action) else ""

@@ -1,0 +1,168 @@
+"""The subjects of requests: a chain of calls, a call that lacks a value, or an action that no tool serves."""
+
+from __future__ import annotations
+
+import random
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from symphony_fl.learning.environments.tools import Signature, ToolkitError, build_validator
+from symphony_fl.sources.tools.chains import Chain, Link, Origins, draw_chain
+from symphony_fl.sources.tools.trials import Trials
+from symphony_fl.sources.tools.values import Detail
+from symphony_fl.sources.tools.words import (
+    DIRECTIONS,
+    VERB_CONCEPTS,
+    find_concepts,
+    list_synonyms,
+    split_name,
+    split_words,
+)
+
+UNSERVED = "no tool"
+INCOMPLETE = "missing value"
+DECLINE = "None of my tools can do that."
+ATTEMPTS = 8
+MAX_ACTION_CHARACTERS = 160
+_P_NAME = 0.3  # that the tool's name describes the action
+_P_SYNONYM = 0.5
+# Model-written. An action is used only if it shares no noun with the tools.
+_ERRANDS = (
+    "Order a taxi to the airport; Renew my passport; Get the balance of my savings; Cancel my gym membership; "
+    "Book a haircut for 3 pm; Add 2 onions to the groceries; Find a dentist nearby; Change my password; "
+    "Get the score of the match; Call my sister; Pay the water bill; Track my parcel; Print 20 flyers; "
+    "Reserve a table for 6; Get the next train to Leeds; Increase my overdraft by 200; Report a stolen bicycle; "
+    "Start the car; Delete my old photos; Get my step count; Remove Paul from the team; Sell 15 shares; "
+    "Set my status to away; Get the headlines; Refill my prescription; Turn off roaming; Feed the cat; "
+    "Check the traffic on the bridge; Get the opening hours of the museum; Apply for 5 days of leave"
+).split("; ")
+
+
+@dataclass(frozen=True)
+class Draft:
+    """A request before its wording.
+
+    Attributes
+    ----------
+    kind : a tool's name, `UNSERVED` or `INCOMPLETE`.
+    tool, action : the tool that is asked for, if any, and a sentence about it.
+    chain : the right calls; `reply`: the right answer without any.
+    forbidden : values that the request must not state.
+    """
+
+    kind: str
+    tool: str
+    action: str
+    details: Sequence[Detail] = ()
+    chain: Chain = field(default_factory=Chain)
+    reply: str = ""
+    forbidden: Sequence[Any] = ()
+    only_reads: bool = False
+
+    def format_plainly(self) -> str:
+        """Return a program's wording."""
+        details = " and ".join(f"{' '.join(split_name(name))} {value}" for name, value, _ in self.details)
+        return f"{self.action} with {details}" if details else self.action
+
+
+class Drafter:
+    """Draws drafts for the offered `tools`."""
+
+    def __init__(self, trials: Trials, origins: Origins, tools: Sequence[str], rng: random.Random) -> None:
+        self._trials = trials
+        self._origins = origins
+        self._rng = rng
+        self.signatures = {name: trials.signatures[name] for name in tools}
+
+    def draw(self, kind: str) -> Draft:
+        """Return a draft of a kind or, if it has none, for any tool. Raises ToolkitError if no call is valid."""
+        others = self._rng.sample(list(self.signatures), len(self.signatures))
+        special = {UNSERVED: self._draw_unserved, INCOMPLETE: self._draw_incomplete}
+        for name in [kind, *others]:
+            if draft := special[name]() if name in special else self._draw_call(name):
+                return draft
+        raise ToolkitError(
+            f"--tools: no sampled call fits {', '.join(others):.200}; add `examples` to the schemas"
+        )
+
+    def _draw_call(self, tool: str) -> Draft | None:
+        """Return a successful chain, or else one that at least fits the schema."""
+        chain = None
+        for _ in range(ATTEMPTS):
+            tried = draw_chain(self._trials, self._origins, tool, self._rng)
+            if tried.has_succeeded:
+                chain = tried
+                break
+            if tried.is_complete and _is_valid(self.signatures[tool], tried.calls[-1]["arguments"]):
+                chain = tried
+        if chain is None:
+            return None
+        called = {call["name"] for call in chain.calls}
+        lists = [
+            one for (name, _), one in self._origins.items() if name in called and not isinstance(one, Link)
+        ]
+        return Draft(
+            tool,
+            tool,
+            self._describe_action(tool, chain.details),
+            chain.details,
+            chain,
+            forbidden=[value for values in lists for value in values],
+            only_reads=tool in self._trials.readers,
+        )
+
+    def _draw_incomplete(self) -> Draft | None:
+        for tool in self._rng.choices(list(self.signatures), k=ATTEMPTS):
+            if not (draft := self._draw_call(tool)):
+                continue
+            schemas = [self.signatures[call["name"]]["parameters"] for call in draft.chain.calls]
+            required = {name for schema in schemas for name in schema.get("required", ())}
+            # The wording of an action often implies a choice or a truth value.
+            free = [one for one in draft.details if not (one.choices or isinstance(one.value, bool))]
+            if names := [one.name for one in free if one.name in required]:
+                name = self._rng.choice(names)
+                details = [one for one in draft.details if one.name != name]
+                reply = f"Please tell me the {' '.join(split_name(name))}."
+                return replace(draft, kind=INCOMPLETE, details=details, chain=Chain(), reply=reply)
+        return None
+
+    def _draw_unserved(self) -> Draft | None:
+        texts = [tool[key] for tool in self._trials.signatures.values() for key in ("name", "description")]
+        nouns = find_concepts(*texts) - VERB_CONCEPTS
+        if not (errands := [one for one in _ERRANDS if not find_concepts(one) & nouns]):
+            return None
+        action = self._rng.choice(errands)
+        return Draft(UNSERVED, "", action, reply=DECLINE, only_reads=action.startswith("Get"))
+
+    def _describe_action(self, tool: str, details: Sequence[Detail]) -> str:
+        """Return the description's first sentence without the choices not taken, or the name, with a varied verb."""
+        action: str = re.split(r"\.(?:\s|$)|\n", self.signatures[tool]["description"])[0][
+            :MAX_ACTION_CHARACTERS
+        ]
+        others = {str(one).casefold() for detail in details for one in detail.choices if one != detail.value}
+        for other in map(re.escape, sorted(others)):
+            action = re.sub(rf"(?i)\b{other}(?:,? or|,) |,? or {other}\b", "", action)
+        for clause in action.split(", or "):
+            if any(one.choices and str(one.value).casefold() in split_words(clause) for one in details):
+                action = clause
+        is_named = not others and len(split_name(tool)) > 1 and self._rng.random() < _P_NAME
+        if is_named or not action or others & set(split_words(action)):
+            action = " ".join(split_name(tool))
+        verb, space, rest = action.partition(" ")
+        chosen = [str(one.value).casefold() for one in details if one.choices]
+        synonyms = list_synonyms(
+            next((DIRECTIONS[one] for one in chosen if one in DIRECTIONS), verb.casefold())
+        )
+        if synonyms and verb.casefold() not in chosen and self._rng.random() < _P_SYNONYM:
+            verb = self._rng.choice(synonyms)
+        return verb.capitalize() + space + rest
+
+
+def _is_valid(signature: Signature, arguments: dict[str, Any]) -> bool:
+    try:
+        build_validator(signature["name"], signature["parameters"])(arguments)
+    except ValueError:
+        return False
+    return True

@@ -1,0 +1,226 @@
+"""A round's requests: calls first, the wording afterwards (eq. 5 and 6).
+
+The curriculum draws tools, with more weight on those where the network's shared reward is low. The proposer writes a
+group of requests for each sampled call. GRPO trains it on
+
+    reward = 0 for a fault of `checks.py`, and otherwise 1 + (novelty + 4 p (1 - p)) / 2
+
+where p is the solver's success rate, and novelty the distance to the nearest other request for that tool. A request
+that a program cannot confirm earns nothing, however hard it is. Calls before requests: Zhou et al., "ToolGrad", arXiv
+2508.04086.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
+from dataclasses import dataclass
+from functools import lru_cache, partial
+from statistics import fmean
+
+import torch
+
+from symphony_fl.learning.model.adapters import Policy
+from symphony_fl.learning.prompts.short_calls import format_call
+from symphony_fl.learning.report import Meter
+from symphony_fl.learning.rl import grpo
+from symphony_fl.learning.rl.batches import Scored
+from symphony_fl.learning.rl.grpo_loss import group_advantages
+from symphony_fl.learning.rl.policy_gradient import PolicyGradient
+from symphony_fl.learning.rl.sampling import Rollout
+from symphony_fl.learning.selfplay.chat_writer import ChatWriter
+from symphony_fl.learning.skills import Task
+from symphony_fl.learning.tasks.task_sampler import Sampler
+from symphony_fl.sources.tools.chains import Origins
+from symphony_fl.sources.tools.checks import find_fault
+from symphony_fl.sources.tools.drafts import Draft, Drafter
+from symphony_fl.sources.tools.skill import ToolSkill
+from symphony_fl.sources.tools.words import split_words
+from symphony_fl.sources.tools.writing import (
+    TEMPERATURE,
+    build_chat,
+    count_request_tokens,
+    write_requests,
+    write_values,
+)
+
+TASKS_PER_DRAFT = 1.3  # expected of a group
+HELD_OUT_PASSES = 4
+HELD_OUT_GROUP = 2
+_P_REPLY = 0.15  # that a task's episodes continue to the reply, which costs nearly as much as the call
+_P_LOWER_CASE = 0.5
+_P_SENTENCE = 0.5  # of the others
+
+
+@dataclass
+class Proposal:
+    """A written request with its fault, and its task if the solver gets it."""
+
+    draft: Draft
+    text: str
+    fault: str
+    task: Task | None = None
+
+
+@dataclass(frozen=True)
+class RequestProposer:
+    """The `TaskProposer` of `selfplay=requests`. It returns exactly `count` tasks.
+
+    Attributes
+    ----------
+    sampler : draws kinds of request.
+    held_out : the tasks of the evaluation, whose requests are never trained on.
+    writer : another model, "self" for the adapter, or "" for a program.
+    weight : of the proposer's loss; with 0, the base model writes.
+    """
+
+    skill: ToolSkill
+    sampler: Sampler
+    held_out: Sequence[Task]
+    writer: ChatWriter | str
+    count: int
+    group: int
+    weight: float
+    seed: int
+
+    def propose(
+        self, gradient: PolicyGradient, round: int, meter: Meter
+    ) -> tuple[list[Task], list[grpo.Draft]]:
+        """Write the round's tasks. A program words those that the model's requests leave open."""
+        rng = random.Random(f"{self.seed} {round}")
+        policy = gradient.policy
+        skill = self.skill
+        offered = sorted(skill.load_survey().add_providers(set(skill.own_tools)))
+        rng.shuffle(offered)
+        kinds = [task.prompt for task in self.sampler.sample(self.count, round, 0)]
+        if self.writer == "self":
+            kinds = kinds[: 1 + int(self.count / TASKS_PER_DRAFT)]
+        with meter.clock("generate"):
+            reserved = {_identify(task.prompt) for task in skill.write_tasks(policy, self.held_out)}
+            drafter = Drafter(skill.open_trials(), collect_origins(skill, policy), offered, rng)
+            drafts = list(map(drafter.draw, kinds))
+            written, rollout = self._write(gradient, drafts, rng)
+        proposals = [Proposal(draft, text, _check(text, draft, drafter)) for draft, text in written]
+        tasks = []
+        chosen = self._select(proposals, drafts, reserved)
+        for proposal in chosen:
+            text = _vary_case(proposal.text, rng)
+            proposal.task = skill.build_task(text, proposal.draft, offered, has_reply=rng.random() < _P_REPLY)
+            tasks.append(proposal.task)
+        for one in proposals:
+            answer = "\n".join(map(format_call, one.draft.chain.calls)) or one.draft.reply
+            meter.record_verdict(one.text, answer, one.fault)
+        meter.add("proposals/written", sum(one.task is not None for one in proposals), len(tasks))
+        rng.shuffle(tasks)
+        if rollout is None or not self.weight:
+            return tasks, []
+        return tasks, [partial(self._score, gradient, rollout, proposals)]
+
+    def _write(
+        self, gradient: PolicyGradient, drafts: Sequence[Draft], rng: random.Random
+    ) -> tuple[list[tuple[Draft, str]], Rollout | None]:
+        if isinstance(self.writer, ChatWriter):
+            texts = self.writer.reply(
+                list(map(build_chat, drafts)), count_request_tokens(drafts), rng.getrandbits(31)
+            )
+            return list(zip(drafts, texts, strict=True)), None
+        if not self.writer:
+            return [], None
+        policy = gradient.policy
+        with nullcontext() if self.weight else policy.without_adapter():
+            texts, rollout = write_requests(policy, drafts, self.group, gradient.settings.temperature, rng)
+        return [(drafts[row // self.group], text) for row, text in enumerate(texts)], rollout
+
+    def _select(
+        self, proposals: Sequence[Proposal], drafts: Sequence[Draft], reserved: set[str]
+    ) -> list[Proposal]:
+        """Take a distinct faithful request of each draft in turn, so that easy wordings displace no tool."""
+        seen = set(reserved)
+        ranked = []
+        for draft in drafts:
+            faithful = {_identify(one.text): one for one in proposals if one.draft is draft and not one.fault}
+            new = [one for key, one in faithful.items() if key not in seen]
+            seen.update(faithful)
+            plain = Proposal(draft, draft.format_plainly(), "")
+            ranked += list(enumerate(new))
+            if _identify(plain.text) not in reserved or not ranked:
+                ranked.append((self.group if new else 1, plain))
+        ranked.sort(key=lambda pair: pair[0])
+        return [ranked[index % len(ranked)][1] for index in range(self.count)]
+
+    def _score(
+        self,
+        gradient: PolicyGradient,
+        rollout: Rollout,
+        proposals: Sequence[Proposal],
+        rates: Mapping[Task, float],
+    ) -> list[Scored]:
+        advantages = group_advantages(torch.tensor(compute_rewards(proposals, rates)).view(-1, self.group))
+        return [Scored(rollout, gradient.digest(), advantages.flatten(), self.group, self.weight)]
+
+
+def compute_rewards(proposals: Sequence[Proposal], rates: Mapping[Task, float]) -> list[float]:
+    """Return each proposal's reward. One that the solver has not tried gets the mean learnability."""
+    tried = {_identify(one.text): rates[one.task] for one in proposals if one.task and one.task in rates}
+    learnability = {text: 4 * rate * (1 - rate) for text, rate in tried.items()}
+    mean = fmean(learnability.values() or [0.0])
+    rewards = []
+    for proposal in proposals:
+        words = set(split_words(proposal.text))
+        others = [one for one in proposals if one is not proposal and one.draft.kind == proposal.draft.kind]
+        sets = [set(split_words(one.text)) for one in others if not one.fault]
+        novelty = 1 - max((len(words & one) / len(words | one) for one in sets), default=0.0)
+        bonus = (novelty + learnability.get(_identify(proposal.text), mean)) / 2
+        rewards.append(0.0 if proposal.fault else 1 + bonus)
+    return rewards
+
+
+def collect_origins(skill: ToolSkill, policy: Policy) -> Origins:
+    """Return the survey's origins with the base model's values, which are written once per process."""
+    survey = skill.load_survey()
+    if policy.base.digest not in survey.written:
+        survey.written[policy.base.digest] = write_values(
+            policy, skill.open_trials().signatures, survey.origins
+        )
+    return {**survey.origins, **survey.written[policy.base.digest]}
+
+
+@lru_cache(maxsize=2)
+def write_held_out(skill: ToolSkill, policy: Policy, kinds: tuple[str, ...]) -> list[Task]:
+    """Return a task of each kind in the base model's words, or where those keep failing in a program's."""
+    rng = random.Random(0)
+    drafter = Drafter(skill.open_trials(), collect_origins(skill, policy), skill.tool_names, rng)
+    drafts = list(map(drafter.draw, kinds))
+    texts: dict[int, str] = {}
+    for _pass in range(HELD_OUT_PASSES):
+        if not (pending := [index for index in range(len(drafts)) if index not in texts]):
+            break
+        with policy.without_adapter():
+            written, _ = write_requests(
+                policy, [drafts[one] for one in pending], HELD_OUT_GROUP, TEMPERATURE, rng
+            )
+        for row, text in enumerate(written):
+            index = pending[row // HELD_OUT_GROUP]
+            if not _check(text, drafts[index], drafter):
+                texts.setdefault(index, text)
+    return [
+        skill.build_task(texts.get(index) or draft.format_plainly(), draft, skill.tool_names, has_reply=True)
+        for index, draft in enumerate(drafts)
+    ]
+
+
+def _check(text: str, draft: Draft, drafter: Drafter) -> str:
+    return find_fault(text, draft, drafter.signatures) if text else "unfinished"
+
+
+def _identify(request: str) -> str:
+    """Return a request without case and punctuation."""
+    return " ".join(split_words(request))
+
+
+def _vary_case(request: str, rng: random.Random) -> str:
+    """Return a request in lower case, as written, or as a sentence."""
+    if rng.random() < _P_LOWER_CASE:
+        return request.lower().rstrip(".?")
+    return request[:1].upper() + request[1:] if rng.random() < _P_SENTENCE else request

@@ -1,0 +1,221 @@
+"""A skill whose tasks the model writes for its tools.
+
+Its rows only name kinds of task, which the curriculum draws. So planning and serving never call a tool.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property, lru_cache
+from typing import TYPE_CHECKING, Any, ClassVar
+from weakref import WeakKeyDictionary
+
+import numpy as np
+
+from symphony_fl.data.examples import Example, load_examples
+from symphony_fl.data.tables import Table
+from symphony_fl.data.tool_calls import format_calls
+from symphony_fl.learning.environments.toolkit import Toolkit
+from symphony_fl.learning.environments.tools import NOT_EXECUTED, Signature
+from symphony_fl.learning.skills.base import Task
+from symphony_fl.learning.skills.datasets.prompt_answer import Progress
+from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, read_stamp
+from symphony_fl.learning.skills.structured import find_calls
+from symphony_fl.sources.environments.limits import TOKEN_CHARACTERS
+from symphony_fl.sources.environments.logs import DEMONSTRATION
+from symphony_fl.sources.environments.skill import GENERATED, EnvironmentSkill
+from symphony_fl.sources.tools.drafts import INCOMPLETE, UNSERVED, Draft
+from symphony_fl.sources.tools.judge import Judge
+from symphony_fl.sources.tools.requests import read_requests
+from symphony_fl.sources.tools.survey import Survey, survey_tools
+from symphony_fl.sources.tools.trials import Trials
+
+if TYPE_CHECKING:
+    from symphony_fl.learning.model.adapters import Policy
+    from symphony_fl.learning.prompts.prompt import Prompt
+    from symphony_fl.learning.prompts.task_form import TaskForm
+
+MIN_DIVIDED = 4  # tools; fewer are not divided among agents
+MAX_REPLY_CHARACTERS = 120  # of a result that is taught as the reply
+SPARE_TOKENS = 16  # of a turn in training, beyond the right call
+UNWRITTEN = "unwritten"  # the origin of a held-out task that only names its kind
+
+_surveys: WeakKeyDictionary[Toolkit, Survey] = WeakKeyDictionary()
+
+
+@dataclass(frozen=True)
+class WrittenRequest(Example):
+    """A request for a `draft`, which is shown with the tools `offered`. `last_turn` is that of its `Scenario`."""
+
+    draft: Draft = field(kw_only=True)
+    offered: Sequence[str] = field(kw_only=True)
+    last_turn: int = field(kw_only=True)
+
+
+@dataclass(frozen=True)
+class ToolSkill(EnvironmentSkill):
+    """Requests for tools. `unserved` and `incomplete` are the shares of those that need no call."""
+
+    unserved: float = 0.0
+    incomplete: float = 0.0
+    fixed_options: ClassVar[tuple[str, ...]] = ("stop", "metric", "rewards", "template")
+    held_out_note: ClassVar[str] = "scoring requests that the untrained model wrote; name DATA for real ones"
+
+    @property
+    def path(self) -> str:
+        return GENERATED
+
+    @cached_property
+    def tool_names(self) -> list[str]:
+        """The names of all tools."""
+        return [tool["name"] for tool in self.load_toolkit().signatures[""]]
+
+    @cached_property
+    def own_tools(self) -> list[str]:
+        """The tools of this agent. Each pair of simulated agents divides the servers, or else the tools, anew."""
+        if self.partition.agents < 2 or len(self.tool_names) < MIN_DIVIDED:
+            return self.tool_names
+        units = [list(server.validators) for server in self.load_toolkit().servers]
+        if len(units) < 2 or sum(map(len, units)) < len(self.tool_names):
+            units = [[name] for name in self.tool_names]
+        pair, side = divmod(self.agent, 2)
+        random.Random(f"{self.partition.seed} {pair}").shuffle(units)
+        return [name for name in self.tool_names if any(name in unit for unit in units[side::2])]
+
+    def weigh_kinds(self, tools: Sequence[str]) -> dict[str, float]:
+        """Return the prior share of each kind of request for these tools."""
+        shares = dict.fromkeys(tools, (1 - self.unserved - self.incomplete) / len(tools))
+        shares |= {UNSERVED: self.unserved, INCOMPLETE: self.incomplete}
+        return {kind: share for kind, share in shares.items() if share}
+
+    def weigh_levels(self) -> dict[int, float]:
+        weights = dict.fromkeys(self.rows_by_level, 0.0)
+        for kind, share in self.weigh_kinds(self.own_tools).items():
+            weights[self._find_level(kind)] += share
+        return weights
+
+    def _find_level(self, kind: str) -> int:
+        return 1 + [*self.kinds, kind].index(kind) if self.has_levels else 1
+
+    def _read(self, source: RowSource, progress: Progress | None) -> RowSet:
+        if source.path == GENERATED:
+            return _list_kinds(tuple(self.weigh_kinds(self.own_tools)))
+        return read_requests(
+            replace(source, config=self.config), read_stamp(source.path), self.load_toolkit()
+        )
+
+    @cached_property
+    def _levels(self) -> np.ndarray:
+        return np.array([self._find_level(one.prompt) for one in self._rows.examples])
+
+    @cached_property
+    def own_rows(self) -> np.ndarray:
+        return np.arange(len(self._rows.examples))
+
+    def is_held_out(self, prompt: str) -> bool:
+        return False  # a row is a kind; the proposer rejects held-out requests
+
+    def draw_held_out(self, rng: np.random.Generator, count: int) -> list[Task]:
+        """Return the test rows, or else tasks for all tools that `write_tasks` completes."""
+        if self.test:
+            return self.test_tasks()
+        shares = self.weigh_kinds(self.tool_names)
+        indices = np.searchsorted(np.cumsum(list(shares.values())), (rng.permutation(count) + 0.5) / count)
+        return [Task(self.name, list(shares)[index], "", origin=UNWRITTEN) for index in indices]
+
+    def write_tasks(self, policy: Policy, tasks: Sequence[Task]) -> Sequence[Task]:
+        from symphony_fl.sources.tools.proposer import write_held_out
+
+        if any(task.origin != UNWRITTEN for task in tasks):
+            return tasks
+        return write_held_out(replace(self, agent=0), policy, tuple(task.prompt for task in tasks))
+
+    def open_trials(self) -> Trials:
+        """Return the tools for calls outside episodes."""
+        return Trials(self.load_toolkit, self.limits.tool_seconds)
+
+    def load_survey(self) -> Survey:
+        """Return the survey of the tools, which calls them once per process."""
+        if self.load_toolkit() not in _surveys:
+            survey = survey_tools(self.open_trials())
+            _surveys[self.load_toolkit()] = survey  # another toolkit, if a call timed out
+        return _surveys[self.load_toolkit()]
+
+    def build_task(self, request: str, draft: Draft, offered: Sequence[str], *, has_reply: bool) -> Task:
+        """Return the task of a written request. Without `has_reply`, its episodes end after the calls."""
+        chain = draft.chain
+        turns = []
+        for call, result in zip(chain.calls, chain.results, strict=True):
+            turns.append({"role": "assistant", "content": format_calls(call)})
+            turns.append(
+                {"role": "tool", "content": result[: TOKEN_CHARACTERS * self.limits.observation_tokens]}
+            )
+        if not turns or has_reply:
+            turns.append({"role": "assistant", "content": draft.reply or _choose_reply(chain.results[-1])})
+        while not turns[-1]["content"] or turns[-1]["role"] == "tool":
+            turns.pop()
+        answer = format_calls(chain.calls) or draft.reply
+        last_turn = 0 if has_reply and chain.calls else max(1, len(chain.calls))
+        columns = {DEMONSTRATION: {"turns": turns}}
+        example = WrittenRequest(
+            1, request, (), (answer,), columns, draft=draft, offered=offered, last_turn=last_turn
+        )
+        return Task(self.name, request, answer, self._find_level(draft.kind), example=example)
+
+    def select_tools(self, task: Task, signatures: list[Signature]) -> list[Signature]:
+        if not isinstance(task.example, WrittenRequest):
+            return signatures
+        by_name = {tool["name"]: tool for tool in signatures}
+        return [by_name[name] for name in task.example.offered]
+
+    def render(self, form: TaskForm, base: Any, task: Task, history: Sequence[tuple[str, str]]) -> Prompt:
+        from symphony_fl.learning.prompts.tool_formats import Turn
+
+        prompt = super().render(form, base, task, history)
+        scenario = prompt.scenario
+        if scenario is None or scenario.is_request or scenario.follow_ups:
+            return prompt
+        calls = find_calls(task.answer) or []
+        last_turn = task.example.last_turn if isinstance(task.example, WrittenRequest) else 0
+        limits = scenario.limits
+        if last_turn and calls:  # a batch waits for its longest turn
+            longest = max(len(scenario.format.write_turn(Turn("", [call]))) for call in calls)
+            limits = replace(limits, turn_tokens=min(limits.turn_tokens, longest + SPARE_TOKENS))
+        brief_from = len(calls) + 1 if calls or last_turn else 0
+        return replace(
+            prompt, scenario=replace(scenario, limits=limits, last_turn=last_turn, brief_from=brief_from)
+        )
+
+    def verify(self, task: Task, completion: str) -> float:
+        references = task.example.draft.chain.references if isinstance(task.example, WrittenRequest) else ()
+        judge = Judge(self.open_trials(), self.load_survey)
+        return float(judge.accepts(completion, find_calls(task.answer) or [], references))
+
+    def break_down(self, task: Task, completion: str, score: float) -> dict[str, float]:
+        if isinstance(task.example, WrittenRequest):
+            kind = task.example.draft.kind
+        else:
+            calls = find_calls(task.answer)
+            kind = calls[-1]["name"] if calls else UNSERVED
+        return {kind: score} if kind in self.kinds else {}
+
+    def list_public_fields(self) -> Sequence[str]:
+        return self.kinds
+
+    def inspect_answers(self, answers: Sequence[tuple[Task, str, float]]) -> dict[str, float]:
+        return {}  # the scores by tool show more than the count of uncalled ones
+
+
+def _choose_reply(result: str) -> str:
+    """Return a result if a user could read it as the reply, and otherwise an empty text."""
+    is_readable = len(result) <= MAX_REPLY_CHARACTERS and result[:1].isalnum()
+    return result if is_readable and result not in (NOT_EXECUTED, "None") else ""
+
+
+@lru_cache(maxsize=64)
+def _list_kinds(kinds: tuple[str, ...]) -> RowSet:
+    table = Table(GENERATED)
+    table.extend(enumerate(({"prompt": kind} for kind in kinds), start=1))
+    return RowSet(load_examples(table, prompt="prompt", require_answer=False, use_layout=False))

@@ -1,0 +1,141 @@
+"""Plausible arguments from a JSON Schema, with texts from a given source."""
+
+from __future__ import annotations
+
+import math
+import random
+import re
+from collections.abc import Callable, Iterator, Mapping
+from datetime import datetime, timedelta
+from typing import Any, NamedTuple
+
+from symphony_fl.sources.tools.results import is_id
+
+Schema = Mapping[str, Any]
+DrawText = Callable[[str], Any]
+"""Returns a value for the name of a parameter that takes free text."""
+
+USUAL_RANGE = 60  # of a number without bounds
+MAX_ITEMS = 8
+MEAN_OPTIONAL = 2  # arguments of a call, at most
+_P_OPTIONAL = 0.5
+_P_ROUND = 0.6  # of a multiple of five, in a wide range
+_P_FRACTION = 0.3
+_WIDE_RANGE = 30
+_RANGE = re.compile(r"(?<![\w.-])(-?\d{1,9}(?:\.\d+)?) ?(?:to|and|-) ?(\d{1,9}(?:\.\d+)?)")
+_FORMATS = {"date": "%Y-%m-%d", "time": "%H:%M:%S", "date-time": "%Y-%m-%dT%H:%M:%S"}
+_FIRST_DAY = datetime(2025, 1, 1)
+_HOURS = 5 * 365 * 24
+
+
+class Detail(NamedTuple):
+    """A value that a request must state. `choices` are all values of an enumeration."""
+
+    name: str
+    value: Any
+    choices: tuple[Any, ...] = ()
+
+
+def simplify_schema(schema: Any) -> dict[str, Any]:
+    """Return a schema with one `type`: its first alternative that is not null."""
+    plain = dict(schema) if isinstance(schema, Mapping) else {}
+    for key in ("anyOf", "oneOf", "allOf"):
+        options = [one for one in map(simplify_schema, plain.pop(key, ())) if one["type"] != "null"]
+        plain = next(iter(options), {}) | plain
+    kind = plain.get("type", "object" if "properties" in plain else "string")
+    if isinstance(kind, list):
+        kind = next((one for one in kind if one != "null"), "null")
+    return plain | {"type": kind}
+
+
+def list_properties(schema: Schema) -> dict[str, dict[str, Any]]:
+    """Return the simplified schemas of an object's properties."""
+    return {name: simplify_schema(one) for name, one in schema.get("properties", {}).items()}
+
+
+def is_free_text(schema: Schema) -> bool:
+    """Return whether a simplified schema leaves a text open."""
+    is_fixed = schema.get("enum") or "const" in schema or schema.get("format") in _FORMATS
+    return schema["type"] == "string" and not is_fixed
+
+
+def list_texts(name: str, schema: Schema) -> Iterator[tuple[str, Schema]]:
+    """Yield the name and the schema of each free text, at any depth."""
+    if is_free_text(schema):
+        yield name, schema
+    elif schema["type"] == "array":
+        note = {"description": schema.get("description", "")}
+        yield from list_texts(name, note | simplify_schema(schema.get("items")))
+    for key, one in list_properties(schema).items():
+        yield from list_texts(key, one)
+
+
+def draw_value(rng: random.Random, name: str, schema: Schema, draw_text: DrawText) -> Any:
+    """Return a value for a simplified schema."""
+    if "const" in schema:
+        return schema["const"]
+    if schema.get("enum"):
+        return rng.choice(schema["enum"])
+    if schema.get("format") in _FORMATS:
+        return (_FIRST_DAY + timedelta(hours=rng.randrange(_HOURS))).strftime(_FORMATS[schema["format"]])
+    match schema["type"]:
+        case "integer" | "number":
+            return _draw_number(rng, schema)
+        case "boolean":
+            return rng.choice((True, False))
+        case "array":
+            count = min(rng.choice((1, 1, 2)), schema.get("maxItems", MAX_ITEMS))
+            count = max(count, min(schema.get("minItems", 0), MAX_ITEMS))
+            return [
+                draw_value(rng, name, simplify_schema(schema.get("items")), draw_text) for _ in range(count)
+            ]
+        case "object":
+            return _draw_object(rng, schema, draw_text)
+    return draw_text(name)
+
+
+def list_details(name: str, value: Any, schema: Schema) -> Iterator[Detail]:
+    """Yield the parts of a value that its schema does not fix."""
+    if isinstance(value, dict):
+        for key, item in value.items():
+            yield from list_details(key, item, simplify_schema(schema.get("properties", {}).get(key)))
+    elif isinstance(value, list):
+        for item in value:
+            yield from list_details(name, item, simplify_schema(schema.get("items")))
+    elif value is not None and "const" not in schema:
+        yield Detail(name, value, tuple(schema.get("enum", ())))
+
+
+def _draw_object(rng: random.Random, schema: Schema, draw_text: DrawText) -> dict[str, Any]:
+    """Return the required properties, and some others that differ from their defaults."""
+    properties = list_properties(schema)
+    required = schema.get("required", ())
+    share = min(_P_OPTIONAL, MEAN_OPTIONAL / max(1, len(properties) - len(required)))
+    values = {}
+    for name, one in properties.items():
+        value = draw_value(rng, name, one, draw_text)
+        if name in required or (rng.random() < share and value != one.get("default") and not is_id(name)):
+            values[name] = value
+    return values
+
+
+def _draw_number(rng: random.Random, schema: Schema) -> float:
+    """Return a number within the bounds of the schema or its description. Without any, small ones are likelier."""
+    stated = _RANGE.search(str(schema.get("description", "")))
+    bounds = sorted(map(float, stated.groups())) if stated else [-math.inf, math.inf]
+    low = schema.get("minimum", schema.get("exclusiveMinimum", bounds[0]))
+    high = schema.get("maximum", schema.get("exclusiveMaximum", bounds[1]))
+    if high - low <= USUAL_RANGE**2:
+        value: float = rng.uniform(low, high)
+    else:
+        value = min(max(low, 0), high - USUAL_RANGE) + USUAL_RANGE ** rng.random()
+    if schema["type"] == "number" and (high - low <= 2 or rng.random() < _P_FRACTION):
+        value = round(value, 1)
+    elif high - low >= _WIDE_RANGE and abs(value) > 5 and rng.random() < _P_ROUND:
+        value = 5 * round(value / 5)
+    else:
+        value = round(value)
+    if step := schema.get("multipleOf"):
+        value = step * round(value / step)
+    value = min(max(value, low), high)
+    return int(value) if value == int(value) else value
