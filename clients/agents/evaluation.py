@@ -23,6 +23,7 @@ from clients.agents.shared_work import open_shared_folder
 from clients.agents.validation import validate_adapter
 from symphony_fl.build.components import held_out_tasks
 from symphony_fl.build.generalization import harder_tasks, unseen_tasks
+from symphony_fl.build.sources import get_source
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.memory.episodes import SOLVED
 from symphony_fl.learning.model.adapters import Policy
@@ -62,6 +63,8 @@ def evaluation(
     accuracies, solved = _summarize_answers(answers, recipe, number)
     if not round:
         metrics |= score_likeliest_labels(policy, recipe, answers, shared)
+        if shared is None or not number:  # simulated agents have the same rows
+            metrics |= _score_baselines(recipe, tasks)
     metrics |= accuracies | audit | {"seconds/evaluate": time.perf_counter() - start}
     write_curve(folder, (metrics["confidence/offset"], metrics["confidence/slope"]))
     if sample := answers.sample_completions(round, "test", recipe.tracking.completions):
@@ -74,6 +77,15 @@ def evaluation(
             metrics |= evaluate_earlier_task(policy, recipe, round, shared)
     _export_adapter(policy, folder / "adapter")
     return metrics, solved
+
+
+def _score_baselines(recipe: Recipe, tasks: Sequence[Task]) -> dict[str, float]:
+    """Return `baseline/*` for a run on one dataset. A private run has none, since they read the rows without noise."""
+    names = [rows.name for rows in recipe.tasks.rows]
+    if recipe.privacy.epsilon or len(names) != 1 or names != recipe.tasks.skills:
+        return {}
+    scores = get_source(recipe.tasks.rows[0]).score_baselines(get_skill(names[0]), tasks)
+    return {f"baseline/{name}": score for name, score in scores.items()}
 
 
 def _save_checkpoint(policy: Policy, folder: Path, round: int, count: int) -> None:

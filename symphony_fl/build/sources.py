@@ -133,6 +133,10 @@ class Source:
         """Return the skill with these fields of `PromptAnswer`, without reading a file."""
         return self.skill(**fields)
 
+    def score_baselines(self, skill: Any, tasks: Sequence[Any]) -> dict[str, float]:
+        """Return the accuracies of the cheap predictors `commonest` and `linear` on held-out tasks, if they apply."""
+        return {}
+
     def choose_shares(self, recipe: Recipe, skills: Sequence[Any]) -> tuple[float, float]:
         """Return the shares of an agent's GRPO prompts and supervised targets that proposals may fill."""
         return 0.5, 0.5

@@ -1,0 +1,1 @@
+"""A linear text classifier on a frozen encoder, fitted in one round."""
