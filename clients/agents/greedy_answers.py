@@ -24,6 +24,7 @@ from symphony_fl.learning.rl.rewards import take_reward_metrics
 from symphony_fl.learning.rl.sampling import GreedyAnswer, answer_greedily
 from symphony_fl.learning.rl.supervised import measure_loss
 from symphony_fl.learning.skills import Task, get_skill
+from symphony_fl.learning.skills.base import MIN_SUPPORT
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.reward_functions import clean_metric_name
 from symphony_fl.storage.completions import Completion
@@ -72,6 +73,7 @@ class Answers:
         for name in dict.fromkeys(task.skill for task, _ in rows):
             own = [(task, answer.text, answer.score) for task, answer in rows if task.skill == name]
             statistics |= cast(PromptAnswer, get_skill(name)).inspect_answers(own)
+        statistics |= _describe_votes(rows)
         return statistics | {
             "length": fmean(answer.tokens for _, answer in rows),
             "truncated": fmean(answer.truncated for _, answer in rows),
@@ -115,6 +117,15 @@ class Answers:
             )
             for index, (task, answer) in enumerate(rows)
         ]
+
+
+def _describe_votes(rows: Sequence[tuple[Task, GreedyAnswer]]) -> dict[str, float]:
+    """Return the share of sure answers among those that a vote chose, and their mean score if there are any."""
+    voted = [answer for task, answer in rows if cast(PromptAnswer, get_skill(task.skill)).build_vote(task)]
+    scores = [answer.score for answer in voted if answer.confidence >= MIN_SUPPORT]
+    if scores:
+        return {"sure": len(scores) / len(voted), "right_if_sure": fmean(scores)}
+    return {"sure": 0.0} if voted else {}
 
 
 def hash_tasks(tasks: Sequence[Task]) -> str:

@@ -46,7 +46,7 @@ class Prediction:
     sql : for a database, the query as it was run: in the server's dialect, and with any conversion of columns.
     columns, rows : its result. `rows` is None if no query ran.
     error : the reason why the query failed.
-    unsure : whether under half of the votes went to the answer; `confidence` is then their share.
+    unsure : whether a vote chose the answer, and `confidence`, its estimate of being right, is under 0.75.
     """
 
     answer: str

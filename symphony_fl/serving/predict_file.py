@@ -91,7 +91,7 @@ class Outcome:
         for problem, locations in self.problems.items():
             yield f"warning: no prediction for {_list_rows(locations, self.unanswered[problem])}: {problem}"
         if self.unsure:
-            yield f"warning: not sure of {self.unsure:,} answers, whose confidence is under 0.5; check them"
+            yield f"warning: not sure of {self.unsure:,} answers, whose confidence is low; check them"
         if self.failed:
             yield f"warning: {self.failed:,} of the queries gave no result; the last column has each reason"
         if self.replaced:

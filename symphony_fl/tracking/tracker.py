@@ -15,7 +15,8 @@ Metric names (the paper, section 6.4, in the field's words):
     accuracy_field/<field>                          held-out score of each field of structured answers
     validation/{score,reward,loss,best_round,rows}  on the validation rows (`clients/agents/validation.py`)
     completions/<statistic>, validation/<statistic> of greedy completions of rows: length, truncated, distinct,
-                                                    constant, repetitive, copied (`learning/degeneration.py`)
+                                                    constant, repetitive, copied (`learning/degeneration.py`);
+                                                    with a vote also sure, right_if_sure
     sampled/{length,truncated}                      of the round's training completions of rows
     sampled/{turns,calls,ended_<limit>}             means over its episodes with tools; sampled/{failed_calls,
                                                     cut_results}: shares of the calls

@@ -199,6 +199,12 @@ def test_each_repair(schema, question, query, repairs):
     assert list_repairs(read_question(schema, question), query) == repairs
 
 
+def test_another_table_does_not_change_what_a_name_means(schema):
+    question = Question(schema, [schema.tables["loans"]], "Loans?")
+    assert list_repairs(question, "SELECT branch_id FROM members") == ["SELECT branch_id FROM loans"]
+    assert list_repairs(question, "SELECT branch_id FROM books") == []
+
+
 AGES = "SELECT age FROM customers"
 CUES = {  # words that go with an operation, and a query that has it
     "average": ("mean", "SELECT AVG(age) FROM customers"),

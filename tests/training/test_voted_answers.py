@@ -139,6 +139,8 @@ def test_control_questions_keep_the_last_adapter_that_is_not_clearly_worse(plan,
             validation.validate_adapter(recipe_policy(recipe), recipe, round, home)["validation/best_round"]
         )
     assert best == [0, 0, 2, 3, 3]
+    replies.update({row: replace(replies[row], confidence=0.4) for row in range(16, 32)})
+    assert answers.describe_completions().items() >= {"sure": 0.5, "right_if_sure": 13 / 16}.items()
 
 
 def test_a_modelfile_warns_of_the_missing_joins(plan):

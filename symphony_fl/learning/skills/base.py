@@ -68,7 +68,7 @@ class Task:
 CONTROL = "control"
 """The origin of validation tasks that are not about the owner's data. They can reject training, but rank no rounds."""
 
-MIN_SUPPORT = 0.5  # of a vote's winner, below which an answer comes with `NOT_SURE`
+MIN_SUPPORT = 0.75  # of a vote's winner, below which an answer comes with `NOT_SURE`
 NOT_SURE = "not sure: the candidates disagree or miss a part of the question, so check this answer"
 
 

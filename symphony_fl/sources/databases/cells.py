@@ -63,7 +63,7 @@ class SheetColumn:
         """Return whether numbers would lose a part of the cells, as of clause 4.10 or of a phone number."""
         if self._filled and all(re.fullmatch(r"\+\d{9,15}", text) for text in self._filled):
             return True
-        return is_code_column(self.name) and bool(self._find(r"\d+\.(?!0+$)\d0|\+\d+|\d+[eE]\d+"))
+        return is_code_column(self.name) and bool(self._find(r"\d+[.,][1-9]0|\+\d+|\d+[eE]\d+"))
 
     def _read_date(self, order: str, text: str) -> Cell:
         last_year = date.today().year

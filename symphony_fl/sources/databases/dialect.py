@@ -177,8 +177,9 @@ def _translate_node(node: Any, schema: Schema, limits: SqlLimits) -> Any:
                 one.selects[0].unalias() if isinstance(one, exp.Query) else one
                 for one in node.iter_expressions()
             ]
-            for side in sides if {one.meta.get("type") for one in sides} == {"TEXT", "INTEGER"} else ():
-                side.replace(exp.cast(side, "text"))
+            if {one.meta.get("type") for one in sides} == {"TEXT", "INTEGER"}:
+                for side in sides:
+                    side.replace(exp.cast(side, "text"))
         case exp.Round():
             node.set("this", exp.cast(node.this, "decimal"))
         case exp.Cast() if node.to.is_type(*exp.DataType.INTEGER_TYPES):
@@ -250,6 +251,7 @@ def _aggregate_bare_columns(select: Any) -> None:
     extreme = next((node for node in aggregates if isinstance(node, exp.Min | exp.Max)), None)
     direction = "DESC" if isinstance(extreme, exp.Max) else "ASC"
     order = f" ORDER BY :b {direction} NULLS LAST" if extreme else ""
-    for node in nodes if keys or aggregates else ():
-        if isinstance(node, exp.Column) and node.table and node not in keys:
-            node.replace(_fill(f"(array_agg(:a{order}))[1]", node, extreme and extreme.this))
+    if keys or aggregates:
+        for node in nodes:
+            if isinstance(node, exp.Column) and node.table and node not in keys:
+                node.replace(_fill(f"(array_agg(:a{order}))[1]", node, extreme and extreme.this))

@@ -197,7 +197,8 @@ def _link_fully(schema: Schema, question: str, required: Collection[Column]) -> 
     reachable = {other for name in names for other in schema.groups[name]}
     others = [table for table in schema.tables.values() if table.name in reachable or table.is_view]
     for column, cells in find_values(schema, others, question).items():
-        if column.kind == "text" and not shown.issuperset(cells):
+        left = [cell for cell in cells if cell not in shown and not schema.find_table(str(cell))]
+        if column.kind == "text" and left:
             names.add(column.table)
             shown.update(cells)
     return [table for table in schema.tables.values() if table.name in names]

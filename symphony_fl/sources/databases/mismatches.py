@@ -11,7 +11,7 @@ from sqlglot import exp
 from symphony_fl.learning.executors.sql import parse
 from symphony_fl.sources.databases.grammar.wording import MONTHS, NUMBERS, find_entry, load_phrases
 from symphony_fl.sources.databases.linking import MAX_VALUES, find_values, list_terms
-from symphony_fl.sources.databases.names import contains_words, spell_name, split_words
+from symphony_fl.sources.databases.names import Words, contains_words, spell_name, split_words
 from symphony_fl.sources.databases.resolver import Resolved
 from symphony_fl.sources.databases.schema import Column, Schema, Table
 from symphony_fl.sources.databases.syntax import convert_quoted_texts
@@ -163,16 +163,21 @@ class Question:
         counts["added name"] = sum(
             not self._mentions(one) for one in set(query.columns) if one.name.lower() in shown
         )
-        counts["missing value"] = sum(
-            not any(contains_words(literal, value) for literal in literals) for value in self.values
-        )
+        counts["missing value"] = sum(not _uses_value(value, literals, shown) for value in self.values)
         counts["added value"] = sum(not self._has_value(literal) for literal in literals)
         counts["repetition"] = len(tree.selects) - len(set(tree.selects))
         owners = {name.lower() for name in (*self.tables, *(column.table for column in query.columns))}
-        counts["added table"] = sum(node.name.lower() not in owners for node in tree.find_all(exp.From))
+        starts = [node.name.lower() for node in tree.find_all(exp.From) if self.schema.find_table(node.name)]
+        counts["added table"] = sum(name not in owners for name in starts)
         counts["unnamed groups"] = bool(tree.args.get("group")) and all(
             one.find(exp.AggFunc) for one in tree.selects
         )
+        counts.update(self._compare_operations(tree, used))
+        return counts
+
+    def _compare_operations(self, tree: Any, used: str) -> Counter[str]:
+        """Count the operations that a query misses or adds. `used` holds its names and values."""
+        counts: Counter[str] = Counter()
         sql = re.sub(r"'[^']*'|\"[^\"]*\"", "x", tree.sql("sqlite").lower())
         quoted = set(split_words(spell_name(used)))  # `average` asks for nothing if it is a column's name
         rest = " ".join(word for word in self.text.split() if word not in quoted)
@@ -205,6 +210,12 @@ def sum_penalties(signs: Counter[str]) -> float:
     return sum(PENALTIES[sign] * count for sign, count in signs.items())
 
 
+def _uses_value(value: Words, literals: list[Words], columns: set[str]) -> bool:
+    """Return whether a value's words are in a literal, or were meant as part of a name, as the 2 of `line_2` is."""
+    names = [split_words(spell_name(column)) for column in columns]
+    return any(contains_words(words, value) for words in literals + names)
+
+
 def _has_cue(pattern: str, text: str) -> bool:
     return bool(pattern and re.search(rf"\b({pattern})\b", text))
 
@@ -215,10 +226,10 @@ def _is_value(literal: Any) -> bool:
 
 
 def _is_implied(column: Any) -> bool:
-    """Return whether a question need not name a column: one that groups, is a factor or a period, or equals a text."""
+    """Return whether a question need not name a column: a group, a factor, a period, or a compared key or text."""
     parent = column.parent
-    return (
-        isinstance(parent, exp.Group | exp.Mul)
-        or bool(column.find_ancestor(exp.TimeToStr))
-        or (isinstance(parent, exp.EQ | exp.NEQ) and not parent.expression.is_number)
-    )
+    if isinstance(parent, exp.Group | exp.Mul | exp.In) or column.find_ancestor(exp.TimeToStr):
+        return True
+    if isinstance(parent, exp.Select):
+        return parent.find_ancestor(exp.In) is not None
+    return isinstance(parent, exp.EQ | exp.NEQ) and not parent.expression.is_number

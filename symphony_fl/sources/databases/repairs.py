@@ -10,6 +10,7 @@ from sqlglot import exp
 from symphony_fl.learning.executors.sql import parse
 from symphony_fl.sources.databases.mismatches import Question
 from symphony_fl.sources.databases.names import contains_words, quote_cell, quote_name, split_words
+from symphony_fl.sources.databases.resolver import resolve_query
 from symphony_fl.sources.databases.syntax import convert_quoted_texts, write_short
 
 
@@ -40,9 +41,15 @@ def _add_values(question: Question, tree: Any) -> Iterator[Any]:
 
 
 def _change_table(question: Question, tree: Any) -> Iterator[Any]:
-    """Start from another table that the question names."""
-    for name in () if tree.find(exp.Join, exp.TableAlias) else question.tables:
-        yield tree.from_(quote_name(name), dialect="sqlite")
+    """Start from another table that the question names, unless a name would then mean a third table's column."""
+    if tree.find(exp.Join, exp.TableAlias):
+        return
+    meant = resolve_query(question.schema, write_short(tree)).columns
+    for name in question.tables:
+        changed = tree.from_(quote_name(name), dialect="sqlite")
+        columns = resolve_query(question.schema, write_short(changed)).columns
+        if all(column in meant or column.table == name for column in columns):
+            yield changed
 
 
 def _match_parts(question: Question, tree: Any) -> Iterator[Any]:

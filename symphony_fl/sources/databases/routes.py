@@ -21,7 +21,7 @@ EXTRA_HOPS = 2  # beyond the shortest path
 # Costs, where an ordinary step has 1
 _NAMED_TABLE = 0.25
 _SHARED_PARENT = 2.5
-_VIEW = 2.0
+_VIEW = MAX_HOPS  # a view only repeats the tables' relations, and may filter them
 
 
 class Step(NamedTuple):

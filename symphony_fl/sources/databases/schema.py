@@ -294,9 +294,10 @@ def _choose_conversion(
     numbers = [cell for cell in values if isinstance(cell, int | float)]
     if not values or not (numbers == values or all(_DATE.fullmatch(str(cell)) for cell in values)):
         return ""
-    for unit in (1, 1000) if any(numbers) and _TIME_NAME.fullmatch(spell_name(column)) else ():
-        if all(3e8 < number / unit < 4.2e9 for number in numbers if number):  # 1979 to 2103
-            return f"datetime(nullif({name} / {unit}, 0), 'unixepoch')"
+    if any(numbers) and _TIME_NAME.fullmatch(spell_name(column)):
+        for unit in (1, 1000):
+            if all(3e8 < number / unit < 4.2e9 for number in numbers if number):  # 1979 to 2103
+                return f"datetime(nullif({name} / {unit}, 0), 'unixepoch')"
     leading = f"SELECT {name} FROM {quote_name(table)} LIMIT {PRACTICE_ROWS}"
     if len(values) + sample.count(None) == len(sample) and (
         len(sample) < SAMPLED_ROWS // 2

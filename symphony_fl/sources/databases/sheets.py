@@ -73,7 +73,8 @@ def copy_sheets(files: Sequence[Path], target: sqlite3.Connection, reading: Read
     notes = []
     if others := [one.name for one in unread if one.suffix in (".xls", ".ods", ".parquet", ".txt")]:
         notes.append(f"Left out (not CSV, TSV or XLSX): {list_names(others, 5)}")
-    if nested := [one.relative_to(folder) for one in unread if one.parent != folder]:
+    nested = [one.relative_to(folder) for one in unread if one.parent != folder]
+    if nested and len(files) > 1:
         notes.append(f"Left out (in a subfolder): {list_names(nested, 5)}")
     for name, file, sheet in _list_sheets(files):
         if reading.excludes(name, ""):

@@ -266,8 +266,9 @@ def report_database(recipe: Recipe, skill: DatabaseSkill, report: Report) -> Non
             report(printable(f"{Path(path).name}: {line}", 400))
     files = [(skill.questions, skill.load_rows())] if skill.questions else []
     for path, rows in (*files, (skill.test, skill.load_test())):
-        for line in rows.examples.report() if rows else ():
-            report(f"{Path(path).name}: {line}")
+        if rows:
+            for line in rows.examples.report():
+                report(f"{Path(path).name}: {line}")
     if skill.questions:
         report(
             f"{skill.name}: {sum(len(part.own_rows) for part in parts):,} training questions besides generated ones"

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from symphony_fl.data.errors import DataError
 from symphony_fl.errors import printable
-from symphony_fl.learning.skills.base import MIN_SUPPORT, Scorer
+from symphony_fl.learning.skills.base import Scorer
 from symphony_fl.learning.skills.sql.text2sql import extract_query
 from symphony_fl.sources.databases.candidates import MAX_CANDIDATES as MAX_CANDIDATES
 from symphony_fl.sources.databases.candidates import REPAIRED as REPAIRED
@@ -28,7 +28,7 @@ from symphony_fl.sources.databases.schema import Schema, Table
 from symphony_fl.sources.databases.vocabulary import Vocabulary
 
 MODEL_WEIGHT = 0.5  # of a log-probability in a vote
-DOUBT = -2.0
+DOUBT = -3.15  # the log-odds that a likely query without any sign of a mistake is wrong
 MAX_AMBIGUOUS = 0.8  # share of an answer whose other join paths give other results
 MAX_NOTE_CHARS = 400
 
@@ -37,8 +37,8 @@ class Calibration(NamedTuple):
     """The log-odds that any candidate is right: a `bias`, and weights for the winner's `logprob` and `penalty`."""
 
     bias: float = -DOUBT
-    logprob: float = 0.5
-    penalty: float = 1.0
+    logprob: float = 0.28
+    penalty: float = 0.67
 
     def estimate(self, share: float, logprob: float, penalty: float) -> float:
         """Return the probability that a winner with this share of the votes is right."""
@@ -46,7 +46,7 @@ class Calibration(NamedTuple):
         return share * (1 + math.tanh(odds / 2)) / 2  # the logistic function, without overflow
 
 
-CALIBRATION = Calibration()
+CALIBRATION = Calibration()  # fitted for SmolLM2-135M; see docs/databases.md
 
 
 class Tally(NamedTuple):
@@ -92,7 +92,7 @@ def count_votes(candidates: Sequence[Candidate], logprobs: Sequence[float]) -> T
         share = 0.0
     elif blocked:
         notes.append(f"replaces a likelier query: {blocked[0].problem}")
-        share *= MIN_SUPPORT
+        share /= 2
     return Tally(winner, logprob + winner.shift, share, notes)
 
 

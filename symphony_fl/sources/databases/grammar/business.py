@@ -24,8 +24,9 @@ from symphony_fl.sources.databases.schema import Column
 from symphony_fl.sources.databases.shapes import NoQuery, choose
 
 _PERIODS = {"month": "%Y-%m", "year": "%Y"}
-_PRICE = re.compile(r"^(?!.*total).*(price|cost)")
+_PRICE = re.compile(r"^(?!.*(total|extended)).*(price|cost)")
 _QUANTITY = re.compile(r"quantity|qty|\bunits\b")
+_SOLD = re.compile(r"(quantity|qty|units|sold|ordered)$(?<!stock quantity)")
 _OTHER_ROW = "t2"  # short, so that the search allows it before its declaration
 
 # Probabilities
@@ -135,7 +136,7 @@ def _draw_revenue(subject: Subject) -> Pair:
     quantity = subject.take(partial(is_named, _QUANTITY))
     has_price = any(is_named(_PRICE, one) for one in subject.schema.tables[subject.table].columns)
     price = subject.take(partial(is_named, _PRICE), far=float(not has_price))
-    is_sale = "price" in spell_name(price.name) and "stock" not in spell_name(quantity.name)
+    is_sale = "price" in spell_name(price.name) and _SOLD.search(spell_name(quantity.name))
     rule = "revenue" if is_sale else "product"
     words = subject.wording.fill(rule, p=subject.name(price), q=subject.name(quantity))
     return words, f"SUM({subject.refer(price)} * {subject.refer(quantity)})"

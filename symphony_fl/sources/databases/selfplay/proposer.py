@@ -65,8 +65,9 @@ class QueryProposer:
         prompts = self._draw(rng, self.prompts, learnability)
         targets = self._draw(rng, self.targets, estimate_failure_rate)
         tasks = [skill.build_task(draft) for skill, draft in (*prompts, *targets)]
-        for shape in LEVELS if targets else ():
-            meter.add(f"shapes/{shape}", sum(draft.shape == shape for _, draft in targets), len(targets))
+        if targets:
+            for shape in LEVELS:
+                meter.add(f"shapes/{shape}", sum(draft.shape == shape for _, draft in targets), len(targets))
         for skill in self.skills:
             indices = [index for index, (owner, _) in enumerate(targets) if owner is skill]
             chosen = rng.permutation(indices)[: int(self.written * len(indices))].tolist()
