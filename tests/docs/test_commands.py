@@ -137,7 +137,7 @@ def _check_command(words: list[str], folder: Path, shell: dict[str, str]) -> Non
     for word in rest:
         if word.startswith("--"):
             assert re.search(rf"{re.escape(word)}\b", said), f"symphony {command} has no {word}"
-    if command in ("run", "compare") and "--from-mlflow" not in rest:
+    if command in ("run", "compare") and not {"--from-mlflow", "--model"} & set(rest):
         positional = rest[
             : next((place for place, word in enumerate(rest) if word.startswith("--")), len(rest))
         ]

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 from checkout import copy_checkout
+from own_app import write_own_app
 from stock_flower import StockFlower, open_flower
 
 from clients.home.home import Home
@@ -32,8 +33,10 @@ def test_the_default_simulation_runs_two_agents(flower: StockFlower, tmp_path: P
         tmp_path / "app", "--run-config", "agents=4"
     )
 
-    output = flower.run_app(tmp_path / "app", "--run-config", SHORT)
+    own = write_own_app(tmp_path / "my-app", "", "", 'overrides = ""')
+    output = flower.run_app(own, "--run-config", SHORT)
 
+    assert "accuracy after" in output and "symphony step" not in output, output
     assert "'accuracy'" in output.partition("Final results")[2], output
     (result,) = tmp_path.glob("runs/*/result.json")
     assert list(json.loads(result.with_name("agents.json").read_text())) == ["0", "1"]

@@ -6,15 +6,19 @@ import json
 import os
 import shlex
 import shutil
+import signal
 import subprocess
 import sys
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
+import psutil
 import pytest
 
+from symphony_fl.build.checks import check_recipe
 from symphony_fl.cli import peers
+from symphony_fl.cli.alone import plan_control
 from symphony_fl.cli.main import main
 from symphony_fl.cli.members import _list_required_options
 from symphony_fl.config.recipe import load_recipe
@@ -253,8 +257,11 @@ def test_the_shared_recipe_names_no_private_path(task, folder, chat_model):
     )
 
 
-@pytest.mark.integration
-def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, capsys):
+@pytest.mark.parametrize(
+    "interrupts",
+    [pytest.param(False, marks=pytest.mark.integration), pytest.param(True, marks=pytest.mark.slow)],
+)
+def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, capsys, interrupts):
     from empty_store import empty_store
     from mlflow import MlflowClient
     from safetensors.torch import load_file
@@ -287,27 +294,25 @@ def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, 
     for home in "ab":
         empty_store(private_folder(folder / home))
     with ExitStack() as stack:
-        founder = start(
-            "a",
-            "train",
-            "mine.csv",
-            "--model",
-            chat_model,
-            "--peers",
-            "2",
-            "--share-count",
-            "rounds=2",
-            "tracking.plots=false",
-        )
+        founding = ["train", "mine.csv", "--model", chat_model, "--peers=2", "--share-count"]
+        founding += ["rounds=2", "tracking.plots=false"]
+        founder = start("a", *founding)
         command = shlex.split(read_until(founder, "symphony up").replace(" FILE", " theirs.csv"))[1:]
-        for process in (
-            start("b", *command, "--yes", "--share-count", "--answer=kind", "--label=0=late"),
-            founder,
-        ):
+        command += ["--yes", "--share-count", "--answer=kind", "--label=0=late"]
+        members = [start("b", *command), founder]
+        for process in members:
+            read_until(process, "'late', 'login', 'money'")
+            read_until(process, "25%, 75% of the work")
+        if interrupts:
+            read_until(members[0], "; members")
+            for process in members:
+                psutil.Process(process.pid).children()[0].send_signal(signal.SIGINT)
+            assert [process.wait() for process in members] == [130, 130]
+            members = [start("a", *founding), start("b", *command)]
+        for process in members:
             output = process.stdout.read()
             assert process.wait() == 0, output
-            assert "'late', 'login', 'money'" in output and "round 2/2" in output
-            assert "25%, 75% of the work" in output
+            assert "round 2/2" in output and "linear classifier" in output
     for home in "ab":
         monkeypatch.setenv("SYMPHONY_HOME", str(folder / home))
         assert main(["runs"]) == 0 and "completed" in capsys.readouterr().out
@@ -327,6 +332,9 @@ def test_one_command_each_leads_to_one_adapter(folder, chat_model, monkeypatch, 
         tracked = MlflowClient(f"sqlite:///{folder}/{home}/mlflow.db").get_run(result["mlflow_run"])
         assert tracked.data.metrics["result/rounds"] == 2 and command[2] not in str(tracked.data.tags)
     assert main(["report"]) == main(["status"]) == 0
+    assert "Baselines: commonest label" in file.with_name("report.html").read_text()
+    control, _ = plan_control(FinishedRun(file.parent))
+    assert (check_recipe(control).rounds, control.learner.supervised) == (2, 12)
     (agent,) = FinishedRun(file.parent).agents
     assert did_from_public_key(public_key_of(agent.private_key)) == agent.did
     assert len({Path(home, "out/adapter_model.safetensors").read_bytes() for home in "ab"}) == 1

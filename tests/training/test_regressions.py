@@ -51,7 +51,7 @@ def test_missing_earlier_rows_are_reported_and_do_not_fail_the_run(earlier, tmp_
     stored = shutil.copytree(earlier[0], tmp_path / "moved") / "recipe.json"
     stored.write_text(stored.read_text().replace("rows.csv", "gone.csv"))
     result = play(plan_labels(tmp_path, "z", "learner.steps=1", start=stored.parent), tmp_path / "run")
-    assert result["status"] == "completed" and "forgetting was not checked" in result["warnings"][-1]
+    assert result["status"] == "completed" and "forgetting was not checked" in " ".join(result["warnings"])
 
 
 @pytest.mark.integration
