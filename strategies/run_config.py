@@ -142,8 +142,8 @@ def _suggest_nodes(recipe: Recipe) -> str:
 
 def _check_inputs(inputs: Mapping[str, str], name: str, overrides: list[str]) -> None:
     """Raise RecipeError if a plan's inputs come with another recipe, lack data or a model, or have a relative path."""
-    if not inputs.keys() & {"data", "env"}:
-        raise RecipeError(f"{min(inputs)}: also set data, or an env that generates tasks")
+    if not inputs.keys() & {"data", "env", "tools"}:
+        raise RecipeError(f"{min(inputs)}: also set data, env or tools")
     data = inputs.get("data", "")
     if name != "default":
         raise RecipeError(f"data: cannot be combined with recipe = {name!r}; set tasks.rows in the recipe")

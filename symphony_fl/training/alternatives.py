@@ -36,7 +36,7 @@ def derive_alone(recipe: Recipe) -> Recipe:
 
 def derive_pooled(recipe: Recipe) -> Recipe:
     """Return the recipe of one learner with the rows and the steps of all agents. It needs a single source."""
-    values = _dump_single(recipe) | {"name": "pooled"}
+    values: Values = _dump_single(recipe) | {"name": "pooled"}
     values["learner"]["steps"] *= recipe.agents
     values["limits"]["round_timeout"] *= recipe.agents
     for rows in values["tasks"]["rows"]:
@@ -84,7 +84,7 @@ def _dump_local(recipe: Recipe) -> Values:
 
 def _dump_isolated(recipe: Recipe) -> Values:
     """Return the settings of agents alone. Whitened steps get the rate that `train` plans for their fewer rows."""
-    values = _dump_local(recipe) | {"name": "alone", "strategy": "isolated"}
+    values: Values = _dump_local(recipe) | {"name": "alone", "strategy": "isolated"}
     learner = values["learner"]
     if learner.get("optimizer") == "whitened" and recipe.strategy.name != "isolated":
         rows = learner["supervised"] or learner["prompts"]
@@ -95,7 +95,7 @@ def _dump_isolated(recipe: Recipe) -> Values:
 
 def _dump_single(recipe: Recipe) -> Values:
     """Return the settings of one agent."""
-    values = _dump_isolated(recipe) | {"agents": 1}
+    values: Values = _dump_isolated(recipe) | {"agents": 1}
     values["learner"].pop("weights", None)
     values["adapter"]["ranks"] = []
     return values

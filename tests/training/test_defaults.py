@@ -7,8 +7,11 @@ import pytest
 from planned_jobs import CASES, SNAPSHOT, Jobs
 
 from scripts.write_docs import DOCS, GENERATED, render_defaults
+from symphony_fl.build.checks import check_recipe
 from symphony_fl.config.recipe import escape_references
+from symphony_fl.tracking.datasets import hash_task
 from symphony_fl.tracking.tracker import flat_items
+from symphony_fl.training.alternatives import derive_alone, derive_fedavg, derive_pooled
 
 PLANS = json.loads(SNAPSHOT.read_text())
 
@@ -32,6 +35,9 @@ def restate(recipe):
 def test_a_plan_equals_its_snapshot_whichever_values_are_restated(jobs, case):
     recipe = jobs.plan(case)
     assert jobs.dump(recipe) == PLANS[case]
+    if " " not in case:
+        for derive in (derive_fedavg, derive_alone, derive_pooled):
+            assert hash_task(check_recipe(derive(recipe))) == hash_task(recipe)
     overrides = restate(recipe)
     random.Random(case).shuffle(overrides)
     for part in (overrides[0::3], overrides[1::3], overrides[2::3]):

@@ -17,21 +17,30 @@ MAX_TOKENS = 256
 
 
 def read_columns(path: str, *columns: str) -> list[np.ndarray]:
-    """Return columns of a comma-separated UTF-8 file, without its empty rows."""
+    """Return columns of a UTF-8 CSV file, without its empty rows. Their names may differ in case."""
     try:
+        with open(path, encoding="utf-8") as file:
+            separator = max(",;\t", key=file.readline().count)
         table = pd.read_csv(
-            path, dtype=str, keep_default_na=False, skipinitialspace=True, skip_blank_lines=False
+            path,
+            sep=separator,
+            dtype=str,
+            keep_default_na=False,
+            skipinitialspace=True,
+            skip_blank_lines=False,
         )
     except (OSError, ValueError) as error:
-        raise ValueError(f"{path!r}: must be a comma-separated UTF-8 file ({error})") from None
-    table = table.rename(columns=str.strip).fillna("").map(str.strip)
+        raise ValueError(f"{path!r}: must be a UTF-8 CSV file that starts with its header; {error}") from None
+    table = table.rename(columns=lambda name: name.strip().lower()).fillna("").map(str.strip)
     table = table[(table != "").any(axis=1)]
-    for name in columns:
+    if table.empty:
+        raise ValueError(f"{path}: has no rows")
+    for name in map(str.lower, columns):
         if name not in table:
-            raise ValueError(f"{path}: no column {name!r}; its first row, split at commas, has {list(table)}")
+            raise ValueError(f"{path}: no column {name!r}; its first row has {list(table)}")
         if len(empty := table.index[table[name] == ""]):
             raise ValueError(f"{path}, row {empty[0] + 2}: {name!r} is empty; fill it in or remove the row")
-    return [table[name].to_numpy(object) for name in columns]
+    return [table[name.lower()].to_numpy(object) for name in columns]
 
 
 @torch.no_grad()
