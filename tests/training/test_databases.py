@@ -58,7 +58,7 @@ def build_learner(recipe, tmp_path):
 
 def test_a_database_is_recognized_by_its_content(plan, tmp_path):
     lines = []
-    recipe = plan(write_shop(tmp_path / "shop.bak"), report=lines.append)
+    recipe = plan(write_shop(tmp_path / "shop.bak"), FEW, report=lines.append)
     preflight(recipe, lines.append, local=True)
     assert (recipe.selfplay.name, recipe.reward.name, recipe.tasks.validation) == ("queries", "shared", 64)
     assert "3 tables and views, 1 foreign keys" in str(lines) and "generated questions" in str(lines)
@@ -167,12 +167,14 @@ def test_unusable_arguments_are_rejected(
 ):
     write_tickets()
     monkeypatch.chdir(tmp_path)
-    assert main(["train", *arguments.split(), "--model", chat_model, "--dry-run", "--run-dir", "run"]) == 2
+    assert (
+        main(["train", *arguments.split(), "--model", chat_model, "--dry-run", "--run-dir", "run", FEW]) == 2
+    )
     assert message in capsys.readouterr().err
 
 
 def test_only_a_devices_owner_names_questions_and_writers(chat_model, shop):
-    recipe = plan_training(TrainRequest([shop], chat_model, on_devices=True), print)
+    recipe = plan_training(TrainRequest([shop], chat_model, on_devices=True, overrides=[FEW]), print)
     allowed = Allowed(models=(chat_model,), bindings=parse_bindings([f"shop={shop}"], [], []))
     allowed.check(recipe)
     for key, value in (("writer", "http://127.0.0.1:9/v1#x"), ("questions", shop), ("unlabelled", shop)):

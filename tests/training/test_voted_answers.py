@@ -117,7 +117,7 @@ def test_only_unsolved_tasks_are_taught(plan, tmp_path, monkeypatch):
 
 
 def test_control_questions_have_results_whatever_the_owner_excludes(plan):
-    recipe = plan(SHOP, "tasks.rows.exclude=['*.age']")
+    recipe = plan(SHOP, "tasks.rows.exclude=['*.age']", "tasks.held_out=2")
     tasks, skill = list_validation_tasks(recipe), get_skill("shop")
     assert (len(tasks), recipe.tasks.validate_every, recipe.tasks.patience) == (32, recipe.rounds, 0)
     for task in tasks:

@@ -209,7 +209,7 @@ def _find_key(table: Table) -> Column | None:
     return first if len(set(first.cells)) == len(first.cells) else None
 
 
-def _sample_values(column: Column) -> list[Cell]:
+def _sample_values(column: Column) -> Sequence[Cell]:
     return [cell for cell in dict.fromkeys(column.cells) if cell not in (None, "")][:100]
 
 
