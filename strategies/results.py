@@ -165,6 +165,8 @@ def _summarize_learning(recipe: Recipe, history: History) -> dict[str, Any]:
     summary: dict[str, Any] = {} if recipe.has_answers else {"has_answers": False}
     if not recipe.has_scores:
         summary["has_scores"] = False
+    if history.mean("evaluate", "completions/own_requests"):
+        summary["scope"] = "the model's own requests; --test names real ones"
     trained = max(history.rounds("train"), default=0)
     if (stop := history.get("stop", trained, 0)) is not None and trained < recipe.rounds:
         summary["stopped_by"] = next(

@@ -14,6 +14,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, load_run_of_adapter
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.skills import SkillError, Task
+from symphony_fl.learning.tasks.task_sampler import write_held_out
 
 logger = logging.getLogger(__name__)
 
@@ -36,7 +37,7 @@ def evaluate_earlier_task(policy: Policy, recipe: Recipe, round: int, shared: Pa
         is_private = recipe.privacy.epsilon or earlier.privacy.epsilon
         if is_private and not all(rows.test for rows in earlier.tasks.rows):
             raise SkillError("it has no test rows, and its training rows may be protected")
-        tasks = held_out_tasks(earlier)
+        tasks = write_held_out(policy, held_out_tasks(earlier))
         asking = earlier
         tasks = random.Random(0).sample(tasks, min(len(tasks), MAX_ROWS))
         if round and _extends_labels(recipe, earlier):

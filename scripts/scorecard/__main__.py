@@ -38,7 +38,9 @@ def main() -> None:
         options.work or (ROOT / "build/scorecard" if folder == ROOT / "docs" else folder / "runs")
     ).resolve()
     for name in options.jobs or JOBS:
-        arms = [DEFAULTS, *JOBS[name].arms, ALTERNATIVE]
+        arms = [DEFAULTS, *JOBS[name].arms]
+        if not JOBS[name].is_by_tool:
+            arms.append(ALTERNATIVE)
         if unknown := set(options.arm or ()) - set(arms):
             parser.error(f"{name} has no arm {min(unknown)!r}")
         for arm in options.arm or arms:

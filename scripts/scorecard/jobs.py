@@ -15,6 +15,7 @@ from zlib import crc32
 from scripts.measure import ROOT
 from scripts.scorecard.alternatives import answer_untrained, classify_linearly, tag_linearly, write_plain_sql
 from scripts.scorecard.records import Record
+from scripts.scorecard.tool_jobs import APPS_PROMPT, CONTROLS, HOME_PROMPT, prepare_apps, prepare_home
 
 MODEL, LARGER = (f"HuggingFaceTB/SmolLM2-{size}-Instruct" for size in ("135M", "1.7B"))
 GRANITE = "ibm-granite/granite-4.0-350m"
@@ -26,6 +27,9 @@ DATASETS = {  # by folder
     "xquad-en": "xquad.en.json of google-deepmind/xquad (Artetxe et al., 2020)",
     "wikisql": "wikisql.json.bz2 of jkkummerfeld/text2sql-data (Zhong et al., 2017; Finegan-Dollak et al., 2018), "
     "and all_csv/ of wenhuchen/Table-Fact-Checking (Chen et al., 2020)",
+    "home": "requests.jsonl and more.jsonl: the sentences of tests/en in OHF-Voice/intents 2026.6.1 (CC BY 4.0) that "
+    "fit a tool of examples/home, with the columns request, tool and arguments; it also needs banking77 and nq-open",
+    "nq-open": "NQ-open.dev.jsonl of google-research-datasets/natural-questions (Lee et al., 2019)",
     "spider": "dev.json and database/ of Spider 1.0 (Yu et al., 2018)",
     "defog": "the databases academic, atis, geography, restaurants and scholar of defog-ai/defog-data as SQLite files, "
     "and test.jsonl with `question`, `sql` and `database` for their 104 questions in defog-ai/sql-eval that need "
@@ -43,6 +47,7 @@ class Job:
     arms: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     options: tuple[str, ...] = ()  # that define the job
     alternative: tuple[str, Callable[[dict[str, Any]], Record]] = ("linear classifier", classify_linearly)
+    is_by_tool: bool = False  # scores are means over tools, and the start is the alternative
 
     @property
     def is_default(self) -> bool:
@@ -196,6 +201,21 @@ JOBS = {
         prepare_assistant,
         {"isolated": ("strategy=isolated",), "local reward": ("reward=local",)},
         alternative=UNTRAINED,
+    ),
+    "home": Job(
+        "Twelve tools, no tasks",
+        "home",
+        partial(prepare_granite, prepare_home),
+        CONTROLS,
+        (f"tasks.system={HOME_PROMPT}",),
+        is_by_tool=True,
+    ),
+    "apps": Job(
+        "Chains of two tools, no tasks",
+        "snips",
+        partial(prepare_granite, prepare_apps),
+        options=(f"tasks.system={APPS_PROMPT}",),
+        is_by_tool=True,
     ),
     "private": Job(
         "Seven labels at ε = 8",

@@ -9,6 +9,7 @@ import numpy as np
 from matplotlib.figure import Figure
 
 from scripts.measure.paired import describe_difference
+from scripts.scorecard import by_tool
 from scripts.scorecard.jobs import DATASETS, JOBS
 from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, Record, read_records, read_scores, select_runs
 from symphony_fl.identity.endorsements import wilson_interval
@@ -29,7 +30,7 @@ The 1.7B model runs in bfloat16 on CPUs with AMX, and otherwise in float32.
 | Job | Rows | Before | After | Difference | Seed: minutes on cores | MB sent per agent | Commit |
 |---|---|---|---|---|---|---|---|
 {rows}
-
+{tools}
 ## Reproduce a row
 
 <!-- not run: needs the data and takes hours -->
@@ -79,10 +80,27 @@ def render_row(label: str, runs: list[Record], defaults: list[Record]) -> str:
     )
 
 
+def render_tools(records: list[Record]) -> str:
+    """Return the section of the jobs that are scored by tool; empty without a record."""
+    rows = []
+    for name, job in JOBS.items():
+        defaults = {run["seed"]: run for run in select_runs(records, name, DEFAULTS)}
+        if not (job.is_by_tool and defaults):
+            continue
+        for arm in (DEFAULTS, *job.arms):
+            label = f"**{job.title}** (`{name}`)" if arm == DEFAULTS else f"control: {arm}"
+            runs = [run for run in select_runs(records, name, arm) if run["seed"] in defaults]
+            lines = [by_tool.render_row(label, run, defaults[run["seed"]]) for run in runs]
+            rows += lines or [f"| {label} | | not measured | | | | | | |"]
+    return by_tool.HEADER + "\n".join(rows) + "\n" if rows else ""
+
+
 def render_page(records: list[Record]) -> str:
     """Return the Markdown page of the jobs whose defaults have a record."""
     rows = []
     for name, job in JOBS.items():
+        if job.is_by_tool:
+            continue
         labels = {
             DEFAULTS: f"**{job.title}** (`{'`, `'.join([name, *job.options])}`)",
             **{arm: f"control: {arm}" for arm in job.arms},
@@ -95,7 +113,7 @@ def render_page(records: list[Record]) -> str:
             elif defaults:
                 rows.append(f"| {label} | | | not measured | | | | |")
     datasets = [f"- `{folder}/`: {text}" for folder, text in DATASETS.items()]
-    return _PAGE.format(rows="\n".join(rows), datasets="\n".join(datasets))
+    return _PAGE.format(rows="\n".join(rows), tools=render_tools(records), datasets="\n".join(datasets))
 
 
 def draw_figure(records: list[Record]) -> Figure:

@@ -9,6 +9,7 @@ from typing import Any
 
 import symphony_fl as sf
 from scripts.measure import ROOT
+from scripts.scorecard.by_tool import describe_rows
 from scripts.scorecard.jobs import DATASETS, JOBS, MODEL
 from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, Record, select_runs
 from symphony_fl.config.options import Recipe
@@ -83,27 +84,33 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
     )
     larger = [one.solved for one in events if recipe.select_cohort(one.agent).cohort][-1:]
     events = [one for one in events if not recipe.select_cohort(one.agent).cohort]
-    return {
-        "job": name,
-        "arm": arm,
-        "seed": seed,
-        "commit": commit,
-        "rounds": recipe.rounds,
-        "minutes": round((earlier + result["seconds"]) / 60, 1),
-        "cores": count_cores(),
-        "bytes": round(result["bytes_sent_per_agent"]),
-        "settings": select_settings(recipe),
-        "details": {
-            key: [round(one.metrics.get(key, 0.0), 3) for one in (events[0], events[-1])]
-            for key in events[-1].metrics
-            if key.startswith(
-                ("accuracy_field/", "reward/held_out", "completions/sure", "completions/right_if_sure")
-            )
-        },
-        # One digit per test row, for each distinct adapter.
-        "before": list({one.adapter: one.solved for one in events if one.round == 0}.values()),
-        "after": list({one.adapter: one.solved for one in events if one.round == events[-1].round}.values()),
-    } | ({"larger": larger} if larger else {})
+    return (
+        {
+            "job": name,
+            "arm": arm,
+            "seed": seed,
+            "commit": commit,
+            "rounds": recipe.rounds,
+            "minutes": round((earlier + result["seconds"]) / 60, 1),
+            "cores": count_cores(),
+            "bytes": round(result["bytes_sent_per_agent"]),
+            "settings": select_settings(recipe),
+            "details": {
+                key: [round(one.metrics.get(key, 0.0), 3) for one in (events[0], events[-1])]
+                for key in events[-1].metrics
+                if key.startswith(
+                    ("accuracy_field/", "reward/held_out", "completions/sure", "completions/right_if_sure")
+                )
+            },
+            # One digit per test row, for each distinct adapter.
+            "before": list({one.adapter: one.solved for one in events if one.round == 0}.values()),
+            "after": list(
+                {one.adapter: one.solved for one in events if one.round == events[-1].round}.values()
+            ),
+        }
+        | ({"larger": larger} if larger else {})
+        | (describe_rows(recipe) if job.is_by_tool else {})
+    )
 
 
 def run_alternative(name: str, data: Path, work: Path) -> Record:

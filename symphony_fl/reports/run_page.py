@@ -21,7 +21,7 @@ from symphony_fl.reports.pages import render
 from symphony_fl.reports.plots import plot_learning_curves, run_figures, skills_by_round
 from symphony_fl.reports.tables import qualify_start, summary
 from symphony_fl.storage.folders import ORIGIN, home_folder
-from symphony_fl.storage.verdicts import read_verdicts
+from symphony_fl.storage.verdicts import read_round_samples, read_verdicts
 from symphony_fl.storage.versions import read_result
 from symphony_fl.tracking.tracker import flat_items
 
@@ -92,12 +92,24 @@ def write_run_page(
         "agent": agent,
         "samples": samples,
         "verdicts": read_verdicts(home_folder(folder, agent)),
+        "round_samples": read_round_samples(home_folder(folder, agent)),
+        "fields": _compare_fields(result, history),
+        "scope": result.get("scope", ""),
         "characters": PROMPT,
         "origin": json.loads(origin.read_text(encoding="utf-8")) if origin.is_file() else {},
         "settings": flat_items(recipe.model_dump()),
     }
     out.write_text(render("run.html", values), encoding="utf-8")
     return out
+
+
+def _compare_fields(result: Mapping[str, Any], history: History) -> list[tuple[str, float, float]]:
+    """Return each field's or tool's name with its scores before and after training, the weakest first."""
+    rows = [
+        (name, history.mean("evaluate", f"accuracy_field/{name}", 0).get(0, 0.0), after)
+        for name, after in result.get("fields", {}).items()
+    ]
+    return sorted(rows, key=lambda row: row[2])
 
 
 def _describe_change(result: Mapping[str, Any]) -> dict[str, Any]:

@@ -151,6 +151,7 @@ def _describe_accuracy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
     return [
         ("accuracy before", before),
         ("accuracy after", after),
+        *([("scored on", result["scope"])] if "scope" in result else []),
         *(
             [("held-out loss", f"{result['loss_after']:.3f} per answer token")]
             if "loss_after" in result

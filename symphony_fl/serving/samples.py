@@ -13,6 +13,7 @@ from symphony_fl.learning.prompts.context import readable_tasks
 from symphony_fl.learning.rl.rewards import score_completions
 from symphony_fl.learning.rl.sampling import generate
 from symphony_fl.learning.skills import Task
+from symphony_fl.learning.tasks.task_sampler import write_held_out
 from symphony_fl.serving.finished_run import FinishedRun, RunAgent
 
 
@@ -41,7 +42,8 @@ def sample(run: FinishedRun, agent: RunAgent, per_skill: int) -> dict[str, list[
     policy = run.policy(agent)
     longest = run.recipe.learner.max_new_tokens
     by_skill: dict[str, list[Task]] = defaultdict(list)
-    for task in readable_tasks(held_out_tasks(run.recipe), policy.base, task_form(run.recipe), longest):
+    held_out = write_held_out(policy, held_out_tasks(run.recipe))
+    for task in readable_tasks(held_out, policy.base, task_form(run.recipe), longest):
         if len(by_skill[task.skill]) < per_skill:
             by_skill[task.skill].append(task)
     trained = {skill: _generate_completions(policy, run.recipe, tasks) for skill, tasks in by_skill.items()}

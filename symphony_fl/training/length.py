@@ -126,7 +126,8 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
     total = duration(durations.estimate_total(recipe.rounds, recipe.tasks.validate_every))
     total += f", at most {recipe.limits.minutes:g} min" if recipe.limits.minutes else ""
     if get_source(recipe.tasks.rows[0]).is_generated:
-        return f"{counted(recipe.rounds, 'round')} on {draws:,} questions per agent, an estimated {total}"
+        noun = "requests" if recipe.tasks.rows[0].has_tools else "questions"
+        return f"{counted(recipe.rounds, 'round')} on {draws:,} {noun} per agent, an estimated {total}"
     noun = "units" if recipe.privacy.unit else "rows"
     if is_sample:
         return (

@@ -224,3 +224,12 @@ def test_a_run_that_its_time_limit_cuts_is_completed(tmp_path, monkeypatch):
     assert [event.round for event in history.events("stop")] == [1]
     assert max(history.rounds("evaluate")) == record["rounds"] == 3
     assert {len(scores) for scores in record["before"] + record["after"]} == {8}
+
+
+def test_tools_count_equally_and_unrelated_rows_stand_apart():
+    run = {"job": "home", "arm": DEFAULTS, "seed": 0, "commit": "abc", "minutes": 3, "cores": 1, "bytes": 0}
+    run |= {"tools": [*"aaab", ""], "calls": [0, 0, 0, 3, 4], "held": [["a"], ["b"]]}
+    run |= {"before": ["00000"], "after": ["11101"]}
+    page = render_page([run, run | {"arm": "isolated", "after": ["11100", "00010"]}])
+    assert "| 0.000 | 0.500 | +50.0 ± 0.0 | 0.50 | 1.00 to 0.00 |" in page
+    assert "0.500; own 1.00, others 0.00 | +0.0" in page

@@ -145,6 +145,8 @@ class Episode:
         self.steps.append(
             ("call" if is_call else "reply", "\n".join(map(format_call, turn.calls)) or turn.text)
         )
+        if self.scenario.brief_from and not (is_call or ending or ids[-1] in self.scenario.format.end_ids):
+            self.steps[-1] = ("reply", turn.text + CUT)
         continues = is_call or bool(self._follow_ups)
         if ending:
             self.end(ending)

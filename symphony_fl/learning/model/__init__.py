@@ -8,7 +8,7 @@ forward.py           the forward pass protocol; llama_forward.py: the plain one;
 memory_budget.py     the memory budget and estimates of a pass
 threads.py           single-threaded computation
 heap.py              heap trimming and checkpointed layers
-frozen_prefix.py, key_values.py        key-value caches
+key_values.py        key-value caches; frozen_prefix.py: a long prefix in the layers below the adapter
 packed_linear.py     faster linear layers for decoding
 smollm2.py           a pinned pretrained model
 modules/             transformers' modules and peft

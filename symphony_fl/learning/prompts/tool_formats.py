@@ -118,6 +118,8 @@ class ToolFormat:
         for message, step in _group_results(messages):
             if isinstance(step, Turn):
                 added = self.write_turn(step)
+                if message.get("is_open"):  # only the start of the last reply is given
+                    added = list(commonprefix([added, self.write_turn(Turn(f"{step.text} {_PROBE}"))]))
             else:
                 added = self.encode_results(step) if step else self.encode_follow_up(message["content"])
                 if added[:1] == ids[-1:]:

@@ -28,6 +28,8 @@ _VAGUE = frozenset(("get", "set"))
 
 def find_fault(request: str, draft: Draft, signatures: Mapping[str, Signature]) -> str:
     """Return the reason why a request does not ask for exactly the draft; empty if it does."""
+    if not split_words(request):
+        return "unfinished"
     rest = _remove_texts(request, draft.details)
     if rest is None:
         return "missing_value"

@@ -23,7 +23,7 @@ from symphony_fl.sources.tools.words import (
 
 UNSERVED = "no tool"
 INCOMPLETE = "missing value"
-DECLINE = "None of my tools can do that."
+DECLINE = "I have no tool for that."
 ATTEMPTS = 8
 MAX_ACTION_CHARACTERS = 160
 _P_NAME = 0.3  # that the tool's name describes the action
@@ -124,7 +124,7 @@ class Drafter:
             if names := [one.name for one in free if one.name in required]:
                 name = self._rng.choice(names)
                 details = [one for one in draft.details if one.name != name]
-                reply = f"Please tell me the {' '.join(split_name(name))}."
+                reply = f"Could you tell me the {' '.join(split_name(name))}?"
                 return replace(draft, kind=INCOMPLETE, details=details, chain=Chain(), reply=reply)
         return None
 
@@ -142,16 +142,14 @@ class Drafter:
             :MAX_ACTION_CHARACTERS
         ]
         others = {str(one).casefold() for detail in details for one in detail.choices if one != detail.value}
+        chosen = [str(one.value).casefold() for one in details if one.choices]
+        action = next((one for one in action.split(", or ") if set(chosen) & set(split_words(one))), action)
         for other in map(re.escape, sorted(others)):
             action = re.sub(rf"(?i)\b{other}(?:,? or|,) |,? or {other}\b", "", action)
-        for clause in action.split(", or "):
-            if any(one.choices and str(one.value).casefold() in split_words(clause) for one in details):
-                action = clause
         is_named = not others and len(split_name(tool)) > 1 and self._rng.random() < _P_NAME
         if is_named or not action or others & set(split_words(action)):
             action = " ".join(split_name(tool))
         verb, space, rest = action.partition(" ")
-        chosen = [str(one.value).casefold() for one in details if one.choices]
         synonyms = list_synonyms(
             next((DIRECTIONS[one] for one in chosen if one in DIRECTIONS), verb.casefold())
         )

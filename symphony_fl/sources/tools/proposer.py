@@ -16,12 +16,11 @@ import random
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
-from functools import lru_cache, partial
+from functools import partial
 from statistics import fmean
 
 import torch
 
-from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.short_calls import format_call
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl import grpo
@@ -30,25 +29,21 @@ from symphony_fl.learning.rl.grpo_loss import group_advantages
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.sampling import Rollout
 from symphony_fl.learning.selfplay.chat_writer import ChatWriter
-from symphony_fl.learning.skills import Task
+from symphony_fl.learning.skills import SkillError, Task
 from symphony_fl.learning.tasks.task_sampler import Sampler
-from symphony_fl.sources.tools.chains import Origins
 from symphony_fl.sources.tools.checks import find_fault
 from symphony_fl.sources.tools.drafts import Draft, Drafter
 from symphony_fl.sources.tools.skill import ToolSkill
-from symphony_fl.sources.tools.words import split_words
+from symphony_fl.sources.tools.words import FILLERS, split_name, split_words
 from symphony_fl.sources.tools.writing import (
-    TEMPERATURE,
     build_chat,
     count_request_tokens,
     write_requests,
-    write_values,
 )
 
 TASKS_PER_DRAFT = 1.3  # expected of a group
-HELD_OUT_PASSES = 4
-HELD_OUT_GROUP = 2
 _P_REPLY = 0.15  # that a task's episodes continue to the reply, which costs nearly as much as the call
+_P_SHORTEN = 0.5
 _P_LOWER_CASE = 0.5
 _P_SENTENCE = 0.5  # of the others
 
@@ -96,16 +91,20 @@ class RequestProposer:
         kinds = [task.prompt for task in self.sampler.sample(self.count, round, 0)]
         if self.writer == "self":
             kinds = kinds[: 1 + int(self.count / TASKS_PER_DRAFT)]
+        kinds = [*skill.list_declined(self.count, rng.random()), *kinds][: len(kinds)]
         with meter.clock("generate"):
             reserved = {_identify(task.prompt) for task in skill.write_tasks(policy, self.held_out)}
-            drafter = Drafter(skill.open_trials(), collect_origins(skill, policy), offered, rng)
+            drafter = skill.build_drafter(policy, offered, rng)
             drafts = list(map(drafter.draw, kinds))
             written, rollout = self._write(gradient, drafts, rng)
-        proposals = [Proposal(draft, text, _check(text, draft, drafter)) for draft, text in written]
+        proposals = [
+            Proposal(draft, text, find_fault(text, draft, drafter.signatures)) for draft, text in written
+        ]
         tasks = []
         chosen = self._select(proposals, drafts, reserved)
         for proposal in chosen:
-            text = _vary_case(proposal.text, rng)
+            text = _shorten(proposal, drafter, rng)
+            text = _vary_case(proposal.text if _identify(text) in reserved else text, rng)
             proposal.task = skill.build_task(text, proposal.draft, offered, has_reply=rng.random() < _P_REPLY)
             tasks.append(proposal.task)
         for one in proposals:
@@ -143,9 +142,15 @@ class RequestProposer:
             new = [one for key, one in faithful.items() if key not in seen]
             seen.update(faithful)
             plain = Proposal(draft, draft.format_plainly(), "")
+            is_free = _identify(plain.text) not in reserved
+            if not draft.chain.calls:
+                ranked += [(0, one) for one in [*new, plain][:1] if new or is_free]
+                continue
             ranked += list(enumerate(new))
-            if _identify(plain.text) not in reserved or not ranked:
+            if is_free:
                 ranked.append((self.group if new else 1, plain))
+        if not ranked:
+            raise SkillError("--test: holds every request that was written for these tools; remove some rows")
         ranked.sort(key=lambda pair: pair[0])
         return [ranked[index % len(ranked)][1] for index in range(self.count)]
 
@@ -176,47 +181,23 @@ def compute_rewards(proposals: Sequence[Proposal], rates: Mapping[Task, float]) 
     return rewards
 
 
-def collect_origins(skill: ToolSkill, policy: Policy) -> Origins:
-    """Return the survey's origins with the base model's values, which are written once per process."""
-    survey = skill.load_survey()
-    if policy.base.digest not in survey.written:
-        survey.written[policy.base.digest] = write_values(
-            policy, skill.open_trials().signatures, survey.origins
-        )
-    return {**survey.origins, **survey.written[policy.base.digest]}
-
-
-@lru_cache(maxsize=2)
-def write_held_out(skill: ToolSkill, policy: Policy, kinds: tuple[str, ...]) -> list[Task]:
-    """Return a task of each kind in the base model's words, or where those keep failing in a program's."""
-    rng = random.Random(0)
-    drafter = Drafter(skill.open_trials(), collect_origins(skill, policy), skill.tool_names, rng)
-    drafts = list(map(drafter.draw, kinds))
-    texts: dict[int, str] = {}
-    for _pass in range(HELD_OUT_PASSES):
-        if not (pending := [index for index in range(len(drafts)) if index not in texts]):
-            break
-        with policy.without_adapter():
-            written, _ = write_requests(
-                policy, [drafts[one] for one in pending], HELD_OUT_GROUP, TEMPERATURE, rng
-            )
-        for row, text in enumerate(written):
-            index = pending[row // HELD_OUT_GROUP]
-            if not _check(text, drafts[index], drafter):
-                texts.setdefault(index, text)
-    return [
-        skill.build_task(texts.get(index) or draft.format_plainly(), draft, skill.tool_names, has_reply=True)
-        for index, draft in enumerate(drafts)
-    ]
-
-
-def _check(text: str, draft: Draft, drafter: Drafter) -> str:
-    return find_fault(text, draft, drafter.signatures) if text else "unfinished"
-
-
 def _identify(request: str) -> str:
     """Return a request without case and punctuation."""
     return " ".join(split_words(request))
+
+
+def _shorten(proposal: Proposal, drafter: Drafter, rng: random.Random) -> str:
+    """Sometimes drop articles and words of the tool's description, which a writer repeats and a user does not."""
+    draft = proposal.draft
+    if not draft.tool or rng.random() >= _P_SHORTEN:
+        return proposal.text
+    spare = set(split_words(draft.action)[1:]) - FILLERS - set(split_name(draft.tool)) | {"a", "an", "the"}
+    words = proposal.text.split()
+    for index in reversed(range(len(words))):
+        shorter = words[:index] + words[index + 1 :]
+        if words[index].lower() in spare and not find_fault(" ".join(shorter), draft, drafter.signatures):
+            words = shorter
+    return " ".join(words)
 
 
 def _vary_case(request: str, rng: random.Random) -> str:

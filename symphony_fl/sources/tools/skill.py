@@ -1,6 +1,6 @@
 """A skill whose tasks the model writes for its tools.
 
-Its rows only name kinds of task, which the curriculum draws. So planning and serving never call a tool.
+Its rows only name the tools, which the curriculum draws. So planning and serving never call a tool.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ import random
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property, lru_cache
+from itertools import cycle, islice
 from typing import TYPE_CHECKING, Any, ClassVar
 from weakref import WeakKeyDictionary
 
@@ -18,7 +19,7 @@ from symphony_fl.data.examples import Example, load_examples
 from symphony_fl.data.tables import Table
 from symphony_fl.data.tool_calls import format_calls
 from symphony_fl.learning.environments.toolkit import Toolkit
-from symphony_fl.learning.environments.tools import NOT_EXECUTED, Signature
+from symphony_fl.learning.environments.tools import Signature
 from symphony_fl.learning.skills.base import Task
 from symphony_fl.learning.skills.datasets.prompt_answer import Progress
 from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, read_stamp
@@ -26,7 +27,7 @@ from symphony_fl.learning.skills.structured import find_calls
 from symphony_fl.sources.environments.limits import TOKEN_CHARACTERS
 from symphony_fl.sources.environments.logs import DEMONSTRATION
 from symphony_fl.sources.environments.skill import GENERATED, EnvironmentSkill
-from symphony_fl.sources.tools.drafts import INCOMPLETE, UNSERVED, Draft
+from symphony_fl.sources.tools.drafts import INCOMPLETE, UNSERVED, Draft, Drafter
 from symphony_fl.sources.tools.judge import Judge
 from symphony_fl.sources.tools.requests import read_requests
 from symphony_fl.sources.tools.survey import Survey, survey_tools
@@ -38,7 +39,6 @@ if TYPE_CHECKING:
     from symphony_fl.learning.prompts.task_form import TaskForm
 
 MIN_DIVIDED = 4  # tools; fewer are not divided among agents
-MAX_REPLY_CHARACTERS = 120  # of a result that is taught as the reply
 SPARE_TOKENS = 16  # of a turn in training, beyond the right call
 UNWRITTEN = "unwritten"  # the origin of a held-out task that only names its kind
 
@@ -84,24 +84,21 @@ class ToolSkill(EnvironmentSkill):
         random.Random(f"{self.partition.seed} {pair}").shuffle(units)
         return [name for name in self.tool_names if any(name in unit for unit in units[side::2])]
 
-    def weigh_kinds(self, tools: Sequence[str]) -> dict[str, float]:
-        """Return the prior share of each kind of request for these tools."""
-        shares = dict.fromkeys(tools, (1 - self.unserved - self.incomplete) / len(tools))
-        shares |= {UNSERVED: self.unserved, INCOMPLETE: self.incomplete}
-        return {kind: share for kind, share in shares.items() if share}
+    def list_declined(self, count: int, offset: float) -> list[str]:
+        """Return the kinds of those among `count` requests that need no call. `offset` in [0, 1) rounds them.
 
-    def weigh_levels(self) -> dict[int, float]:
-        weights = dict.fromkeys(self.rows_by_level, 0.0)
-        for kind, share in self.weigh_kinds(self.own_tools).items():
-            weights[self._find_level(kind)] += share
-        return weights
+        Their shares are fixed, since a surplus in one step makes the model decline every request.
+        """
+        unserved = int(count * self.unserved + offset)
+        both = int(count * (self.unserved + self.incomplete) + offset)
+        return [UNSERVED] * unserved + [INCOMPLETE] * (both - unserved)
 
     def _find_level(self, kind: str) -> int:
         return 1 + [*self.kinds, kind].index(kind) if self.has_levels else 1
 
     def _read(self, source: RowSource, progress: Progress | None) -> RowSet:
         if source.path == GENERATED:
-            return _list_kinds(tuple(self.weigh_kinds(self.own_tools)))
+            return _list_kinds(tuple(self.own_tools))
         return read_requests(
             replace(source, config=self.config), read_stamp(source.path), self.load_toolkit()
         )
@@ -121,16 +118,14 @@ class ToolSkill(EnvironmentSkill):
         """Return the test rows, or else tasks for all tools that `write_tasks` completes."""
         if self.test:
             return self.test_tasks()
-        shares = self.weigh_kinds(self.tool_names)
-        indices = np.searchsorted(np.cumsum(list(shares.values())), (rng.permutation(count) + 0.5) / count)
-        return [Task(self.name, list(shares)[index], "", origin=UNWRITTEN) for index in indices]
+        kinds = self.list_declined(count, 0.5)
+        kinds += islice(cycle(self.tool_names), count - len(kinds))
+        return [Task(self.name, kinds[index], "", origin=UNWRITTEN) for index in rng.permutation(count)]
 
     def write_tasks(self, policy: Policy, tasks: Sequence[Task]) -> Sequence[Task]:
-        from symphony_fl.sources.tools.proposer import write_held_out
-
         if any(task.origin != UNWRITTEN for task in tasks):
             return tasks
-        return write_held_out(replace(self, agent=0), policy, tuple(task.prompt for task in tasks))
+        return _write_held_out(replace(self, agent=0), policy, tuple(task.prompt for task in tasks))
 
     def open_trials(self) -> Trials:
         """Return the tools for calls outside episodes."""
@@ -143,18 +138,31 @@ class ToolSkill(EnvironmentSkill):
             _surveys[self.load_toolkit()] = survey  # another toolkit, if a call timed out
         return _surveys[self.load_toolkit()]
 
+    def build_drafter(self, policy: Policy, tools: Sequence[str], rng: random.Random) -> Drafter:
+        """Return a drafter with the survey's values and the base model's, which are written once per process."""
+        from symphony_fl.sources.tools.writing import write_values  # loads torch
+
+        survey = self.load_survey()
+        trials = self.open_trials()
+        if policy.base.digest not in survey.written:
+            survey.written[policy.base.digest] = write_values(policy, trials.signatures, survey.origins)
+        return Drafter(trials, {**survey.origins, **survey.written[policy.base.digest]}, tools, rng)
+
     def build_task(self, request: str, draft: Draft, offered: Sequence[str], *, has_reply: bool) -> Task:
         """Return the task of a written request. Without `has_reply`, its episodes end after the calls."""
         chain = draft.chain
-        turns = []
+        turns: list[dict[str, Any]] = []
         for call, result in zip(chain.calls, chain.results, strict=True):
             turns.append({"role": "assistant", "content": format_calls(call)})
             turns.append(
                 {"role": "tool", "content": result[: TOKEN_CHARACTERS * self.limits.observation_tokens]}
             )
         if not turns or has_reply:
-            turns.append({"role": "assistant", "content": draft.reply or _choose_reply(chain.results[-1])})
-        while not turns[-1]["content"] or turns[-1]["role"] == "tool":
+            # A whole reply would dominate the loss, and replace the model's own words.
+            turns.append(
+                {"role": "assistant", "content": draft.reply.partition(" ")[0] or "The", "is_open": True}
+            )
+        else:
             turns.pop()
         answer = format_calls(chain.calls) or draft.reply
         last_turn = 0 if has_reply and chain.calls else max(1, len(chain.calls))
@@ -205,13 +213,19 @@ class ToolSkill(EnvironmentSkill):
         return self.kinds
 
     def inspect_answers(self, answers: Sequence[tuple[Task, str, float]]) -> dict[str, float]:
-        return {}  # the scores by tool show more than the count of uncalled ones
+        return {} if self.test else {"own_requests": 1.0}
 
 
-def _choose_reply(result: str) -> str:
-    """Return a result if a user could read it as the reply, and otherwise an empty text."""
-    is_readable = len(result) <= MAX_REPLY_CHARACTERS and result[:1].isalnum()
-    return result if is_readable and result not in (NOT_EXECUTED, "None") else ""
+@lru_cache(maxsize=1)
+def _write_held_out(skill: ToolSkill, policy: Policy, kinds: tuple[str, ...]) -> list[Task]:
+    """Return a task of each kind, which is the same before and after training."""
+    from symphony_fl.sources.tools.writing import write_untrained  # loads torch
+
+    rng = random.Random(0)
+    drafter = skill.build_drafter(policy, skill.tool_names, rng)
+    drafts = list(map(drafter.draw, kinds))
+    pairs = zip(write_untrained(policy, drafter, drafts, rng), drafts, strict=True)
+    return [skill.build_task(text, draft, skill.tool_names, has_reply=True) for text, draft in pairs]
 
 
 @lru_cache(maxsize=64)

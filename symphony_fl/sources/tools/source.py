@@ -66,7 +66,7 @@ class Tools(Environments):
     is_generated = True
     can_validate = False
     suits_whitening = True
-    min_steps = 16
+    min_steps = 24
 
     def detect(self, paths: Sequence[str], options: Values) -> bool:
         return bool(options.get("tools")) and not (paths or options.get("env"))
@@ -138,6 +138,10 @@ class Tools(Environments):
             if value:
                 raise RecipeError(f"{key} = {value}: does not apply to {self.noun}; remove it")
         changed = recipe.selfplay.model_dump(exclude_defaults=True).keys() & {"group", "weight"}
+        if "weight" in changed and not recipe.learner.prompts:
+            raise RecipeError(
+                "selfplay.weight: has no effect with learner.prompts=0, where the base model writes"
+            )
         if changed and recipe.tasks.rows[0].writer != "self":
             raise RecipeError(f"selfplay.{min(changed)}: has no effect unless the writer is self")
 
@@ -185,7 +189,7 @@ class Tools(Environments):
             writer if writer in ("", "self") else ChatWriter(writer, recipe.model.device, recipe.model.dtype),
             _count_tasks(recipe),
             options.group,
-            options.weight,
+            options.weight if recipe.learner.prompts else 0.0,  # without sampling, no GRPO loss is computed
             context.seed,
         )
 

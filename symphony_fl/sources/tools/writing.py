@@ -21,12 +21,14 @@ from symphony_fl.learning.prompts.tool_formats import choose_tool_format
 from symphony_fl.learning.rl.sampling import Rollout, generate
 from symphony_fl.learning.step_hook import run_step_hook
 from symphony_fl.sources.tools.chains import Origins, Parameter
-from symphony_fl.sources.tools.drafts import MAX_ACTION_CHARACTERS, Draft
+from symphony_fl.sources.tools.checks import find_fault
+from symphony_fl.sources.tools.drafts import MAX_ACTION_CHARACTERS, Draft, Drafter
 from symphony_fl.sources.tools.values import list_texts
 from symphony_fl.sources.tools.words import NUMBERS, VERB_CONCEPTS, find_concepts, split_name
 
 TEMPERATURE = 0.9
 REQUEST_TOKENS = 20  # besides the values
+UNTRAINED_PASSES = 5
 VALUE_TOKENS = 32
 VALUE_LISTS = 6  # per parameter
 MAX_VALUE_WORDS = 4
@@ -38,6 +40,7 @@ _EXAMPLES = (
     ("Sort a table in falling order", "target = Invoices, order = falling", "invoices in falling order"),
     ("Get the number of free seats", "place = Main Hall", "how many seats are left in the main hall"),
     ("Create a poll", "days = 3, name = lunch", "please open a 3 day poll called lunch"),
+    ("Delay a meeting", "hours = 2, title = budget", "delay my budget meeting by 2 hours"),
     ("Set the zoom of a page", "page = Cover, percent = 80", "cover zoom to 80%"),
 )
 _LEADS = ("please", "can you", "i want", "i would like", "i need")
@@ -89,6 +92,22 @@ def write_requests(
         text = base.tokenizer.batch_decode([[*start_ids, *ids]], skip_special_tokens=True)[0]
         requests.append(text.partition("\n")[0].strip() if len(ids) < limit else "")
     return requests, rollout
+
+
+def write_untrained(
+    policy: Policy, drafter: Drafter, drafts: Sequence[Draft], rng: random.Random
+) -> list[str]:
+    """Return a request for each draft in the base model's words, or where those keep failing in a program's."""
+    texts: dict[int, str] = {}
+    for _ in range(UNTRAINED_PASSES):
+        if not (pending := [index for index in range(len(drafts)) if index not in texts]):
+            break
+        with policy.without_adapter():
+            written = write_requests(policy, [drafts[one] for one in pending], 1, TEMPERATURE, rng)[0]
+        for index, text in zip(pending, written, strict=True):
+            if not find_fault(text, drafts[index], drafter.signatures):
+                texts[index] = text
+    return [texts.get(index) or draft.format_plainly() for index, draft in enumerate(drafts)]
 
 
 def write_values(

@@ -60,22 +60,20 @@ requests:
   when: Tools without rows
   values:
     selfplay.name: requests
-    learner.steps: 1
-    learner.supervised: 20
-    learner.learning_rate: 0.004
-  reason: Each pass reads the tools' schemas, so one large step is cheaper than several small ones.
+    learner.steps: 2
+    learner.supervised: 16
+    learner.learning_rate: 0.0018
+    learner.warmup: 3
+    learner.temperature: 0.9
+  reason: Each pass reads the tools' schemas, so steps are large. Longer ones upset the decision to call at all.
 
 solver:
   when: Tools without rows, with sampling
   values:
-    learner.prompts: 16
+    learner.prompts: 4
     learner.samples: 4
     learner.normalization: token
-    learner.scale_rewards: group
-    learner.supervised: 4
-    learner.supervise: unsolved
-    learner.supervised_weight: 0.5
-  reason: GRPO learns the calls that are sometimes sampled, and targets teach the others.
+  reason: A group costs several targets. Its request is a target too, so a call that is never sampled is learned.
 
 weak_tools:
   when: Tools without rows, with a shared curriculum

@@ -1,0 +1,102 @@
+"""The files of the jobs that have only tools and test requests."""
+
+from __future__ import annotations
+
+import csv
+import json
+import random
+import sys
+from pathlib import Path
+from typing import Any
+
+from scripts.assistant_server import find_id
+from scripts.convert_assistant import SLOTS, TEST_ROWS, read_requests
+from scripts.measure import ROOT
+
+HOME_PROMPT = (
+    "You control a home. Targets: Kitchen, Living Room, Bedroom, Garage, Office, Guest Room, First Floor, Upstairs, "
+    "Bedroom Lamp, Garage Light, Play Corner, Ceiling Fan, TV, Speaker, Office Thermostat."
+)
+APPS_PROMPT = (
+    "Never guess an id. First call the find tool with the name, then the action with the id that it returns."
+)
+UNRELATED_ROWS = 40  # from each of two datasets
+LISTED_NAMES = 300  # per app
+CONTROLS = {
+    "a program's wording": ("tasks.rows.writer=",),
+    "frozen proposer": ("selfplay.weight=0",),
+    "no GRPO": ("learner.prompts=0",),
+    "local reward": ("reward=local",),
+    "isolated": ("strategy=isolated",),
+}
+_CHAINS = {  # by app: the search, its parameter, and the action
+    "music": ("find_artist", "name", "play"),
+    "weather": ("find_place", "name", "get_forecast"),
+    "books": ("find_book", "title", "rate"),
+    "cinema": ("find_film", "title", "list_times"),
+}
+
+
+def prepare_home(data: Path, work: Path) -> dict[str, Any]:
+    """Write people's requests for the example home, and unrelated ones from NQ-open and banking77."""
+    rows = [
+        {"request": row["request"], "calls": [{"name": row["tool"], "arguments": row["arguments"]}]}
+        for name in ("requests", "more")
+        for row in _read_lines(data / f"{name}.jsonl")
+    ]
+    questions = [row["question"] for row in _read_lines(min(data.with_name("nq-open").glob("*.jsonl")))]
+    with open(data.with_name("banking77") / "test.csv", encoding="utf-8") as file:
+        messages = [row["text"].strip() for row in csv.DictReader(file)]
+    for texts in (questions, messages):
+        rows += [{"request": text, "calls": []} for text in random.Random(0).sample(texts, UNRELATED_ROWS)]
+    servers = json.loads((ROOT / "examples/home/mcp.json").read_bytes())["mcpServers"]
+    servers["home"] |= {"command": sys.executable, "cwd": str(ROOT / "examples/home")}
+    return _write_job(work, servers, rows)
+
+
+def prepare_apps(data: Path, work: Path) -> dict[str, Any]:
+    """Write the assistant's apps as servers, and its test requests. No catalogue lists a name of those."""
+    servers = {}
+    rows = []
+    for app, (intent, _) in SLOTS.items():
+        test = list(read_requests(data / intent / f"validate_{intent}.json", app))[:TEST_ROWS]
+        tested = {find_id(row["name"]): row["name"] for row in test}
+        names = dict.fromkeys(
+            row["name"] for row in read_requests(data / intent / f"train_{intent}_full.json", app)
+        )
+        listed = [name for name in names if name.isprintable() and find_id(name) not in tested][:LISTED_NAMES]
+        catalogue = work / f"{app}.json"
+        catalogue.write_text(json.dumps({"names": [*listed, *tested.values()], "listed": listed}))
+        search, _, action = _CHAINS[app]
+        servers[app] = {
+            "command": sys.executable,
+            "args": ["-m", "scripts.assistant_server", app, str(catalogue)],
+            "cwd": str(ROOT),
+            "tools": [search, action, "join_waitlist"] if app == "cinema" else [search, action],
+            "allow": ["*"],
+        }
+        rows += [{"request": row["prompt"], "calls": _list_calls(app, row)} for row in test]
+    return _write_job(work, servers, rows)
+
+
+def _list_calls(app: str, row: dict[str, Any]) -> list[dict[str, Any]]:
+    search, parameter, action = _CHAINS[app]
+    record = find_id(row["name"])
+    if app == "cinema" and record % 2:
+        action = "join_waitlist"
+    return [
+        {"name": search, "arguments": {parameter: row["name"]}},
+        {"name": action, "arguments": {"id": record, "stars": row["stars"]}},
+    ]
+
+
+def _read_lines(path: Path) -> list[dict[str, Any]]:
+    return list(map(json.loads, path.read_text(encoding="utf-8").splitlines()))
+
+
+def _write_job(work: Path, servers: dict[str, Any], rows: list[dict[str, Any]]) -> dict[str, Any]:
+    tools = work / "mcp.json"
+    tools.write_text(json.dumps({"mcpServers": servers}))
+    test = work / "test.jsonl"
+    test.write_text("".join(f"{json.dumps(row)}\n" for row in rows))
+    return {"tools": tools, "test": test}

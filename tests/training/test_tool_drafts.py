@@ -1,0 +1,141 @@
+"""The programs around written requests: sampled calls, checks and the judge."""
+
+import random
+from functools import partial
+
+import library_tools
+import pytest
+
+from symphony_fl.learning.environments.toolkit import load_toolkit
+from symphony_fl.learning.environments.tools import build_validator
+from symphony_fl.learning.prompts.short_calls import parse_calls
+from symphony_fl.sources.tools.chains import Link, Reference
+from symphony_fl.sources.tools.checks import find_fault
+from symphony_fl.sources.tools.drafts import INCOMPLETE, UNSERVED, Draft, Drafter
+from symphony_fl.sources.tools.judge import Judge
+from symphony_fl.sources.tools.results import list_fields
+from symphony_fl.sources.tools.survey import survey_tools
+from symphony_fl.sources.tools.trials import Trials
+from symphony_fl.sources.tools.values import Detail, draw_value
+
+DOOR = Draft(
+    "set_door",
+    "set_door",
+    "Set a door to shut",
+    [Detail("place", "Attic"), Detail("state", "shut", ("open", "shut"))],
+    forbidden=["Attic", "East Wing"],
+)
+CHAIRS = Draft("add_chairs", "add_chairs", "Add chairs", [Detail("count", 3)])
+SHUT = 'set_door(place="Attic", state="shut")'
+
+
+@pytest.fixture(scope="module")
+def trials():
+    return Trials(partial(load_toolkit, "", (f"{library_tools.__file__}:Library",)), 30)
+
+
+@pytest.fixture(scope="module")
+def survey(trials):
+    return survey_tools(trials)
+
+
+def test_the_survey_finds_values_and_chains(survey):
+    assert sorted(survey.origins["find_book", "title"]) == sorted(library_tools.BOOKS)
+    assert sorted(survey.origins["set_door", "place"]) == ["Attic", "East Wing"]
+    assert survey.origins["add_chairs", "note"] == []
+    assert survey.origins["lend", "book_id"] == Link("find_book", "id")
+    assert survey.lookups == {"list_stock", "find_book"}
+    assert {tool for tool, _ in survey.revealed} == {"set_door"}
+
+
+def test_drafts_hide_ids_and_include_requests_without_a_call(trials, survey):
+    drafter = Drafter(trials, survey.origins, list(trials.signatures), random.Random(0))
+    draft = drafter.draw("lend")
+    assert draft.chain.results == [f"id {draft.chain.calls[1]['arguments']['book_id']}", "Lent"]
+    assert [one.name for one in draft.details] == ["title", "days"]
+    for kind in (INCOMPLETE, UNSERVED):
+        draft = drafter.draw(kind)
+        assert (draft.kind, draft.chain.calls, bool(draft.reply)) == (kind, [], True)
+
+
+def test_sampled_values_fit_their_schema():
+    properties = {
+        "level": {"type": "integer", "minimum": -9, "maximum": -3},
+        "share": {"type": ["null", "number"], "minimum": 0, "maximum": 1},
+        "tags": {"type": "array", "minItems": 3, "items": {"enum": ["a", "b"]}},
+        "owner": {"anyOf": [{"type": "null"}, {"properties": {"name": {}}, "required": ["name"]}]},
+    }
+    schema = {"type": "object", "properties": properties, "required": ["level"]}
+    drawn = [draw_value(random.Random(seed), "", schema, str.upper) for seed in range(50)]
+    assert list(map(build_validator("tool", schema), drawn)) == drawn
+    assert {"name": "NAME"} in [one.get("owner") for one in drawn]
+
+
+@pytest.mark.parametrize(
+    ("result", "fields"),
+    [
+        ('{"id": 7, "name": "A"}\n{"id": 8}', [("id", 7, "A"), ("name", "A", "A"), ("id", 8, "")]),
+        ("Created order_id: A-17.", [("order_id", "A-17", "")]),
+        ("rooms: a, b\n[FILE] c.txt", [("rooms", "a", ""), ("rooms", "b", ""), ("", "c.txt", "")]),
+    ],
+)
+def test_values_are_read_from_results(result, fields):
+    assert list_fields(result) == fields
+
+
+@pytest.mark.parametrize(
+    ("draft", "text", "fault"),
+    [
+        (DOOR, "shut the attic door", ""),
+        (DOOR, "shut the door", "missing_value"),
+        (DOOR, "open or shut the attic", "extra_value"),
+        (DOOR, "shut the attic and the east wing", "extra_value"),
+        (DOOR, SHUT, "copied"),
+        (CHAIRS, "increase the chairs by three", ""),
+        (CHAIRS, "add 30 chairs", "missing_value"),
+        (CHAIRS, "add 3 or 4 chairs", "extra_value"),
+        (CHAIRS, "3 chairs", "ambiguous"),
+        (CHAIRS, "remove 3 chairs", "ambiguous"),
+        (CHAIRS, "increase the chairs to 3", "ambiguous"),
+        (Draft(UNSERVED, "", "Feed the cat"), "open the door for the cat", "ambiguous"),
+    ],
+)
+def test_a_request_must_ask_for_exactly_its_call(trials, draft, text, fault):
+    assert find_fault(text, draft, trials.signatures) == fault
+
+
+@pytest.mark.parametrize(
+    ("wanted", "made", "is_right"),
+    [
+        (SHUT, ['set_door(state="shut", place="attic")'], True),
+        (SHUT, ['set_door(place="loft", state="shut")'], True),
+        (SHUT, ['set_door(place="Attic", state="SHUT")'], False),
+        (SHUT, ['set_door(place="East Wing", state="shut")'], False),
+        (SHUT, ["list_stock()", 'set_door(place="roof", state="shut")', SHUT], True),
+        (SHUT, [SHUT, "add_chairs(count=1)"], False),
+        (SHUT, [], False),
+        ("add_chairs(count=3)", ['add_chairs(count=3.0, note="")'], True),
+        ("add_chairs(count=3)", ["add_chairs(count=4)"], False),  # the same result, which reveals nothing
+        ("add_chairs(count=3)", ["add_chairs(count=3)"] * 2, False),
+        ("", [], True),
+        ("", ["list_stock()"], False),
+    ],
+)
+def test_the_judge_accepts_equal_calls_or_effects(trials, survey, wanted, made, is_right):
+    parse = partial(parse_calls, tools=list(trials.signatures.values()))
+    transcript = "".join(f"call: {text}\nresult: {trials.call(**parse(text)[0])}\n" for text in made)
+    assert Judge(trials, lambda: survey).accepts(f"{transcript}reply: Fine.", parse(wanted) or []) is is_right
+
+
+@pytest.mark.parametrize(("used", "is_right"), [(22, True), (11, False)])
+def test_an_id_must_come_from_the_episode(trials, survey, used, is_right):
+    wanted = parse_calls(
+        'find_book(title="Emma")\nlend(book_id=11, days=2)', list(trials.signatures.values())
+    )
+    transcript = (
+        f'call: find_book(title="Emma")\nresult: id 22\ncall: lend(book_id={used}, days=2)\nresult: Lent'
+    )
+    assert (
+        Judge(trials, lambda: survey).accepts(transcript, wanted, [Reference(1, "book_id", 0, "id", "")])
+        is is_right
+    )

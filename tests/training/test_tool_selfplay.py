@@ -1,0 +1,189 @@
+"""Training on tools alone."""
+
+import json
+import sys
+from collections import Counter
+from functools import partial
+
+import library_tools
+import pytest
+from chat_models import save_chat_model
+from empty_store import empty_store
+from episodes import call, plan_episodes, play_scripts
+from in_this_process import play
+
+import symphony_fl as sf
+from scripts.measure import ROOT
+from symphony_fl.build.components import build_row_skill
+from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_policy
+from symphony_fl.cli.main import main
+from symphony_fl.config.allowed import Allowed
+from symphony_fl.config.recipe import RecipeError
+from symphony_fl.learning.environments.toolkit import load_toolkit
+from symphony_fl.learning.prompts.tool_formats import Turn
+from symphony_fl.learning.report import Meter
+from symphony_fl.learning.skills import Task, get_skill
+from symphony_fl.sources.tools.drafts import Draft
+from symphony_fl.sources.tools.proposer import Proposal, compute_rewards
+from symphony_fl.sources.tools.survey import survey_tools
+from symphony_fl.sources.tools.trials import Trials
+from symphony_fl.training.plan import TrainRequest
+from symphony_fl.training.shared_task import plan_shared_task
+
+LIBRARY = f"{library_tools.__file__}:Library"
+RING = {"name": "ring", "description": "Ring the bell."}
+SMALL = ("tasks.held_out=3", "learner.prompts=2", "learner.samples=2", "learner.supervised=3")
+
+
+@pytest.fixture(scope="module")
+def model(tmp_path_factory):
+    return save_chat_model(tmp_path_factory.mktemp("model"), "smollm2", says=[" ring that bell"])
+
+
+def save_schemas(folder, content):
+    (folder / "bell.json").write_text(json.dumps(content))
+    return [str(folder / "bell.json")]
+
+
+def build_learner(recipe, folder, shared=()):
+    memory = recipe_memory(recipe, folder / "memory.sqlite")
+    learner = recipe_learner(recipe, recipe_policy(recipe), 0, memory, dict(shared))
+    if memory is not None:
+        memory.close()
+    return learner
+
+
+def propose(recipe, folder):
+    learner = build_learner(recipe, folder)
+    return learner.proposer.propose(learner.gradient, 1, Meter())
+
+
+def test_a_plan_divides_the_tools_and_calls_none(model, monkeypatch):
+    monkeypatch.delattr(Trials, "call")
+    recipe = plan_episodes(model, [], agents=4, tools=[LIBRARY])
+    halves = [set(one.own_tools) for one in build_row_skill(recipe, recipe.tasks.rows[0]).list_parts()]
+    assert list(map(len, halves)) == [3] * 4
+    assert halves[0].isdisjoint(halves[1]) and halves[2].isdisjoint(halves[3])
+
+
+def test_the_shared_reward_moves_requests_to_a_weak_tool(model, tmp_path):
+    recipe = plan_episodes(model, [], "tasks.rows.partition=none", agents=2, tools=[LIBRARY])
+    shared = {f"0.{level}": float(kind != "lend") for level, kind in enumerate(recipe.tasks.rows[0].kinds, 1)}
+    even, steered = (
+        Counter(
+            task.prompt for task in build_learner(recipe, tmp_path, one).proposer.sampler.sample(200, 1, 0)
+        )
+        for one in ({}, shared)
+    )
+    assert steered["lend"] > 3 * even["lend"] > 0
+
+
+@pytest.mark.parametrize(
+    ("options", "is_written", "is_trained"),
+    [
+        ((), True, True),
+        (("selfplay.weight=0",), True, False),
+        (("tasks.rows.writer=",), False, False),
+        (("tasks.rows.writer={}",), True, False),
+        (("learner.prompts=0",), True, False),
+    ],
+)
+def test_each_writer_fills_the_round_repeatably(model, tmp_path, options, is_written, is_trained):
+    (test := tmp_path / "test.csv").write_text("request,tool\nPlease ring that bell!,ring\n")
+    options = [one.format(model) for one in options]
+    recipe = plan_episodes(
+        model, [], *options, agents=2, tools=save_schemas(tmp_path, [RING]), test=str(test)
+    )
+    tasks, drafts = propose(recipe, tmp_path)
+    requests = [task.prompt.lower() for task in tasks]
+    assert len(tasks) >= recipe.learner.supervised
+    assert any("that bell" in one for one in requests) is is_written
+    assert "please ring that bell" not in requests
+    assert bool(drafts) is is_trained
+    assert propose(recipe, tmp_path)[0] == tasks
+
+
+def test_the_proposer_gains_by_faithful_varied_and_sometimes_solved_requests():
+    texts = ["ring", "chime", "toll", "toll", "peal"]
+    draft = Draft("ring", "ring", "Ring")
+    proposals = [Proposal(draft, text, "", Task("bell", text, "")) for text in texts]
+    proposals[-1].fault = "ambiguous"
+    rates = dict(zip((one.task for one in proposals), [0.5, 0, 1, 1, 0.5], strict=True))
+    assert compute_rewards(proposals, rates) == [2, 1.5, 1, 1, 0]
+
+
+def test_an_episode_stops_once_it_can_be_judged(model, tmp_path):
+    recipe = plan_episodes(model, [], *SMALL, "selfplay.unserved=0", tools=save_schemas(tmp_path, RING))
+    draft = propose(recipe, tmp_path)[0][0].example.draft
+    skill = get_skill("bell")
+    tasks = [skill.build_task("Ring.", draft, ["ring"], has_reply=one) for one in (False, True, True)]
+    reply = Turn("It has rung loudly.")
+    texts = play_scripts(
+        recipe, tasks, [[call("ring"), reply]] * 2 + [[call("ring"), call("ring"), reply]]
+    ).texts
+    assert texts[:2] == ["call: ring()\nresult: ok", "call: ring()\nresult: ok\nreply: It has run [cut]"]
+    assert skill.score(tasks, texts)[1] == [1, 1, 0]
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"),
+    [
+        ("request,tool\nHi,\nGo,rung\n", "row 3: calls 'rung'"),
+        ('request,tool,arguments\nGo,ring,"{""x"": 1}"\n', "no argument 'x'"),
+        ("request,wish\nGo,ring\n", "needs the columns"),
+    ],
+)
+def test_bad_test_rows_are_named(model, tmp_path, text, problem):
+    (test := tmp_path / "test.csv").write_text(text)
+    with pytest.raises(RecipeError, match=problem):
+        plan_episodes(model, [], tools=save_schemas(tmp_path, {"tools": [RING]}), test=str(test))
+
+
+def test_a_bad_schema_is_named(model, tmp_path):
+    with pytest.raises(RecipeError, match="item 2: must be an object"):
+        plan_episodes(model, [], tools=save_schemas(tmp_path, [RING, "ring"]))
+
+
+def test_a_member_needs_only_its_tools(model):
+    recipe, bindings = plan_shared_task(
+        TrainRequest([], model, 2, rows={"tools": [LIBRARY]}), lambda line: None
+    )
+    Allowed(models=(model,), bindings=bindings).check(recipe)
+    assert bindings.tools == {"library_tools": [LIBRARY]}
+    assert "Emma" not in recipe.model_dump_json()
+
+
+@pytest.mark.integration
+def test_the_example_home_is_surveyed_within_its_permissions(tmp_path):
+    settings = json.loads((ROOT / "examples/home/mcp.json").read_text())
+    settings["mcpServers"]["home"] |= {
+        "command": sys.executable,
+        "cwd": str(ROOT / "examples/home"),
+        "tools": ["switch_*"],
+        "allow": ["list_targets", "switch_fans"],
+    }
+    load = partial(load_toolkit, "", tuple(save_schemas(tmp_path, settings)))
+    survey = survey_tools(Trials(load, 30))
+    load().close()
+    assert {"Kitchen", "Ceiling Fan", "TV"} & set(survey.origins["switch_fans", "target"]) == {
+        "Kitchen",
+        "Ceiling Fan",
+    }
+    assert "Kitchen" in survey.origins["switch_lights", "target"]
+    assert {tool for tool, _ in survey.revealed} == {"switch_fans"}
+
+
+@pytest.mark.integration
+def test_a_run_reports_its_requests_and_exports(model, tmp_path):
+    tools = save_schemas(tmp_path, [{"type": "function", "function": RING}])
+    options = *SMALL, "rounds=2", "tracking.plots=false", f"tracking.uri={empty_store(tmp_path)}"
+    result = play(plan_episodes(model, [], *options, agents=2, tools=tools), run := tmp_path / "run")
+    assert "own requests" in result["scope"]
+    assert "ring" in result["fields"]
+    assert main(["report", "--run", str(run)]) == 0
+    page = (run / "report.html").read_text()
+    assert all(
+        text in page for text in ("Proposals by round", "Success by tool", "ring that bell", "own requests")
+    )
+    assert main(["export", "--run", str(run), "--to", str(tmp_path / "export")]) == 0
+    assert sf.load(tmp_path / "export", tools=tools)("Hello").completion == "reply: ring that bell"
