@@ -21,6 +21,7 @@ nav:
       - Train on your data: train.md
       - Train on a database: databases.md
       - Train on documents: documents.md
+      - Teach a model your tools: tools.md
       - Train with tools: environments.md
       - MCP servers: mcp.md
       - Several models: cohorts.md

@@ -8,6 +8,7 @@ from symphony_fl.config.option import Options, option
 
 PROPOSER_INPUTS = {"unlabelled": ("votes",), "writer": ("queries", "requests")}
 """Options of rows, with the choices of `selfplay` that use them."""
+WRITER_KEY_VARIABLE = "SYMPHONY_WRITER_API_KEY"
 MAX_LABELS = 200
 MAX_DESCRIPTION = 200  # characters
 MAX_EXAMPLES = 128

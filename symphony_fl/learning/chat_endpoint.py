@@ -19,7 +19,6 @@ import httpx
 from symphony_fl.environment import LOOPBACK_HOSTS
 from symphony_fl.errors import printable
 
-WRITER_KEY_VARIABLE = "SYMPHONY_WRITER_API_KEY"
 MAX_RESPONSE_BYTES = 1 << 16
 TIMEOUT = 30.0  # seconds for a whole call
 MAX_RETRIES = 3  # after HTTP 429 or 503

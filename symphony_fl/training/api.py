@@ -82,7 +82,7 @@ def train(
     unlabelled : rows without answers, which the model's confident votes label.
     questions, writer : for a database, questions with their SQL or results, and the model that writes further ones.
     env, tools : an environment class by TRL's contract or "file.py:Class", and functions or "file.py" as tools. An
-        environment may generate the tasks instead of `data`.
+        environment may generate the tasks instead of `data`. With only tools, the model writes them.
     reward, reward_weights : TRL or verl reward functions, as callables, "file.py:name", "module:name" or
         "model:NAME[:LABEL]", and their weights.
     start : a run or a PEFT folder to continue from, with its labels and template where they fit the data.

@@ -29,6 +29,7 @@ NEWER_SECTIONS: dict[str, str] = {
         "name bootstrap bootstrap_batch bootstrap_rate group weight kl most examples passages checks agreement"
     ),
     "QueriesOptions": "name written",
+    "RequestsOptions": "name group weight unserved incomplete",
     "VotesOptions": "name pool fraction confidence balance warmup",
     "PromptsOptions": "name examples fraction",
     "TRLConfigOptions": (

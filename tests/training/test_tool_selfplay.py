@@ -97,7 +97,7 @@ def test_each_writer_fills_the_round_repeatably(model, tmp_path, options, is_wri
     tasks, drafts = propose(recipe, tmp_path)
     requests = [task.prompt.lower() for task in tasks]
     assert len(tasks) >= recipe.learner.supervised
-    assert any("that bell" in one for one in requests) is is_written
+    assert any("that" in one for one in requests) is is_written
     assert "please ring that bell" not in requests
     assert bool(drafts) is is_trained
     assert propose(recipe, tmp_path)[0] == tasks

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from symphony_fl.learning.chat_endpoint import WRITER_KEY_VARIABLE, ChatEndpoint, EndpointError
+from symphony_fl.learning.chat_endpoint import ChatEndpoint, EndpointError
 from symphony_fl.learning.model.base_model import load_base
 from symphony_fl.learning.model.forward import LlamaForward
 from symphony_fl.learning.prompts.task_form import Messages, TaskForm
@@ -24,8 +24,9 @@ class ChatWriter:
     """A chat model at `URL#MODEL`, or on this machine with the run's `device` and `dtype`."""
 
     name: str
-    device: str
-    dtype: str
+    key_variable: str  # the environment variable with an endpoint's key
+    device: str = "cpu"
+    dtype: str = "float32"
 
     def reply(self, chats: Sequence[Messages], max_tokens: int, seed: int) -> list[str]:
         """Return a line for each chat. An endpoint's failure is logged, and leaves the remaining ones empty."""
@@ -44,7 +45,7 @@ class ChatWriter:
         return list(map(answer_line, rollout.texts))
 
     def _ask_endpoint(self, chats: Sequence[Messages], max_tokens: int, seed: int) -> list[str]:
-        endpoint = ChatEndpoint(self.name, WRITER_KEY_VARIABLE)
+        endpoint = ChatEndpoint(self.name, self.key_variable)
         texts = [""] * len(chats)
         settings = {"temperature": TEMPERATURE, "max_tokens": max_tokens, "seed": seed}
         try:

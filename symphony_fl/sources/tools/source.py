@@ -13,7 +13,7 @@ from symphony_fl.build.sources import PlanContext, ProposerContext, Report, Valu
 from symphony_fl.config.learning import RequestsOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
-from symphony_fl.config.rows import RowsOptions
+from symphony_fl.config.rows import WRITER_KEY_VARIABLE, RowsOptions
 from symphony_fl.data.names import list_names
 from symphony_fl.errors import printable
 from symphony_fl.learning.skills.base import SkillError
@@ -149,7 +149,7 @@ class Tools(Environments):
         raise RecipeError("--epsilon and --audit: concern rows, but this run writes its own requests")
 
     def check_data(self, recipe: Recipe, rows: RowsOptions, skill: EnvironmentSkill, report: Report) -> None:
-        from symphony_fl.learning.chat_endpoint import WRITER_KEY_VARIABLE, ChatEndpoint, EndpointError
+        from symphony_fl.learning.chat_endpoint import ChatEndpoint, EndpointError
 
         if rows.source or rows.env or rows.rewards:
             raise SkillError(f"{rows.name}: this run needs only --tools; remove --data, --env and --reward")
@@ -186,7 +186,9 @@ class Tools(Environments):
             context.skills[0],
             recipe_sampler(recipe, context.agent, context.memory, context.seed, context.shared),
             held_out(recipe.tasks.skills, recipe.tasks.held_out, recipe.tasks.held_out_seed),
-            writer if writer in ("", "self") else ChatWriter(writer, recipe.model.device, recipe.model.dtype),
+            writer
+            if writer in ("", "self")
+            else ChatWriter(writer, WRITER_KEY_VARIABLE, recipe.model.device, recipe.model.dtype),
             _count_tasks(recipe),
             options.group,
             options.weight if recipe.learner.prompts else 0.0,  # without sampling, no GRPO loss is computed

@@ -2,27 +2,22 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
 import numpy as np
 
-from symphony_fl.learning.chat_endpoint import ChatEndpoint, EndpointError
-from symphony_fl.learning.model.base_model import load_base
-from symphony_fl.learning.model.forward import LlamaForward
 from symphony_fl.learning.prompts.prompt import Prompt
-from symphony_fl.learning.prompts.task_form import Messages, TaskForm
+from symphony_fl.learning.prompts.task_form import Messages
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
-from symphony_fl.learning.rl.sampling import generate
-from symphony_fl.learning.skills.text import answer_line
+from symphony_fl.learning.selfplay.chat_writer import ENDPOINT_SECONDS as ENDPOINT_SECONDS
+from symphony_fl.learning.selfplay.chat_writer import TEMPERATURE as TEMPERATURE
+from symphony_fl.learning.selfplay.chat_writer import ChatWriter
 from symphony_fl.sources.databases.generator import Draft
 from symphony_fl.sources.databases.skill import API_KEY_VARIABLE, OWN_WRITER, DatabaseSkill
 
 MAX_TOKENS = 48
-TEMPERATURE = 0.7
-ENDPOINT_SECONDS = 120.0  # per question; enough for reasoning, and for a rate limit's minute
 BACKWARD_PAIRS = 8  # per round
 _INSTRUCTION = (
     "Rewrite the draft as a person would ask it. Keep its meaning and all its values. Reply with one line."
@@ -37,8 +32,6 @@ _EXAMPLES = (
     ("name the date that has Elm Park for venue", "When was the match at Elm Park played?"),
     ("which city had over 500 stores", "Which cities have more than 500 stores?"),
 )
-
-logger = logging.getLogger(__name__)
 
 
 class Writer(Protocol):
@@ -79,17 +72,9 @@ class LocalWriter:
         self, gradient: PolicyGradient, skill: DatabaseSkill, drafts: Sequence[Draft], seed: int
     ) -> list[str]:
         """Paraphrase the drafts' questions."""
-        base = load_base(self.name, dtype=self.dtype, device=self.device)
-        rollout = generate(
-            base.model if base.weights is None else LlamaForward(base.weights.with_adapters({})),
-            base.tokenizer,
-            [TaskForm(chat=True).render_messages(base, _build_messages(draft)) for draft in drafts],
-            max_new_tokens=MAX_TOKENS,
-            temperature=TEMPERATURE,
-            seed=seed,
-            end_ids=base.end_ids,
+        return ChatWriter(self.name, API_KEY_VARIABLE, self.device, self.dtype).reply(
+            list(map(_build_messages, drafts)), MAX_TOKENS, seed
         )
-        return list(map(answer_line, rollout.texts))
 
 
 @dataclass(frozen=True)
@@ -102,17 +87,9 @@ class EndpointWriter:
         self, gradient: PolicyGradient, skill: DatabaseSkill, drafts: Sequence[Draft], seed: int
     ) -> list[str]:
         """Paraphrase the drafts' questions at the endpoint. A failure is logged and leaves the remaining ones empty."""
-        endpoint = ChatEndpoint(self.address, API_KEY_VARIABLE)
-        texts = [""] * len(drafts)
-        settings = {"temperature": TEMPERATURE, "max_tokens": MAX_TOKENS, "seed": seed}
-        try:
-            for index, draft in enumerate(drafts):
-                texts[index] = answer_line(
-                    endpoint.complete({"messages": _build_messages(draft), **settings}, ENDPOINT_SECONDS)
-                )
-        except EndpointError as error:
-            logger.warning("tasks.rows.writer: %s; using templates in this round", error)
-        return texts
+        return ChatWriter(self.address, API_KEY_VARIABLE).reply(
+            list(map(_build_messages, drafts)), MAX_TOKENS, seed
+        )
 
 
 def build_writer(name: str, device: str, dtype: str) -> Writer:
