@@ -13,6 +13,7 @@ from clients.agents.greedy_answers import Answers, hash_tasks
 from clients.agents.shared_work import compute_parts
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
+from symphony_fl.config.rows import MAX_LISTED_LABELS
 from symphony_fl.exchange.flat import digest
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.skills import get_skill
@@ -20,7 +21,6 @@ from symphony_fl.learning.step_hook import run_step_hook
 from symphony_fl.serving.answer_reader import AnswerReader
 
 MAX_ROWS = 50
-MAX_LABELS = 20  # a prompt lists no more, and each costs a pass over its tokens
 
 
 def score_likeliest_labels(
@@ -34,7 +34,7 @@ def score_likeliest_labels(
     reader = AnswerReader(recipe, skill)
     if len(recipe.tasks.skills) > 1 or not (recipe.tasks.rows and reader.is_classifier and answers.by_index):
         return {}
-    if len(recipe.tasks.rows[0].labels) > MAX_LABELS:
+    if len(recipe.tasks.rows[0].labels) > MAX_LISTED_LABELS:  # each costs a pass over its tokens
         return {}
     rows = answers.sample_rows(MAX_ROWS)
     form = task_form(recipe)

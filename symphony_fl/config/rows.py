@@ -10,6 +10,7 @@ PROPOSER_INPUTS = {"unlabelled": ("votes",), "writer": ("queries", "requests")}
 """Options of rows, with the choices of `selfplay` that use them."""
 WRITER_KEY_VARIABLE = "SYMPHONY_WRITER_API_KEY"
 MAX_LABELS = 200
+MAX_LISTED_LABELS = 20  # in a prompt; a longer list costs more compute than the inputs
 MAX_DESCRIPTION = 200  # characters
 MAX_EXAMPLES = 128
 MAX_EXAMPLE_LENGTH = 1000  # characters

@@ -10,6 +10,7 @@ import numpy as np
 
 from symphony_fl.build.preflight import sample_indices
 from symphony_fl.config.paths import parse_reward_model
+from symphony_fl.config.rows import MAX_LISTED_LABELS as MAX_LISTED_LABELS
 from symphony_fl.config.rows import RowsOptions
 from symphony_fl.data.conversations import has_chat_markup
 from symphony_fl.data.examples import NO_ANSWER, Example, Examples, load_examples
@@ -26,7 +27,6 @@ from symphony_fl.learning.skills.answers import check_answer, infer_metric
 from symphony_fl.learning.skills.text import without_thoughts
 from symphony_fl.sources.rows.label_counts import LabelCounts, count_labels
 
-MAX_LISTED_LABELS = 20  # a longer list costs more compute than the inputs
 OPEN_ENDED_TOKENS = 128  # where no answer shows the length of a completion
 REASONING_TOKENS = 256  # with a reward function
 

@@ -27,6 +27,7 @@ DECLINE = "I have no tool for that."
 ATTEMPTS = 8
 MAX_ACTION_CHARACTERS = 160
 _P_NAME = 0.3  # that the tool's name describes the action
+_P_CONTINUE = 0.75  # that a search for an id is followed by its use, since users rarely want the id
 _P_SYNONYM = 0.5
 # Model-written. An action is used only if it shares no noun with the tools.
 _ERRANDS = (
@@ -78,6 +79,10 @@ class Drafter:
 
     def draw(self, kind: str) -> Draft:
         """Return a draft of a kind or, if it has none, for any tool. Raises ToolkitError if no call is valid."""
+        links = [(tool, one) for (tool, _), one in self._origins.items() if isinstance(one, Link)]
+        users = [tool for tool, link in links if link.tool == kind and tool in self.signatures]
+        if users and kind in self._trials.readers and self._rng.random() < _P_CONTINUE:
+            kind = self._rng.choice(users)
         others = self._rng.sample(list(self.signatures), len(self.signatures))
         special = {UNSERVED: self._draw_unserved, INCOMPLETE: self._draw_incomplete}
         for name in [kind, *others]:

@@ -6,7 +6,7 @@ import re
 
 VERBS = (
     ("get", "show", "check", "tell", "give", "read", "list", "fetch", "view"),
-    ("find", "search", "locate", "look"),
+    ("find", "search", "locate"),
     ("set", "change", "make", "put", "turn", "switch", "adjust", "update"),
     ("add", "increase", "extend", "raise"),
     ("remove", "decrease", "reduce", "shorten", "lower", "subtract", "take", "cut"),
