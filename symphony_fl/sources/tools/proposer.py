@@ -195,6 +195,8 @@ def _shorten(proposal: Proposal, drafter: Drafter, rng: random.Random) -> str:
     words = proposal.text.split()
     for index in reversed(range(len(words))):
         shorter = words[:index] + words[index + 1 :]
+        if {"and", "or", "of"}.intersection(words[max(0, index - 1) : index + 2]):
+            continue
         if words[index].lower() in spare and not find_fault(" ".join(shorter), draft, drafter.signatures):
             words = shorter
     return " ".join(words)

@@ -25,6 +25,8 @@ _ARGUMENT_NAMES = ("arguments", "args", "parameters")
 def read_requests(source: RowSource, stamp: Stamp, toolkit: Toolkit) -> RowSet:
     """Read requests with their calls, or logged conversations. Raises DataError."""
     table = source.read_table()
+    if not len(table):
+        raise DataError(f"{source.path}: has no rows; add requests with their calls")
     names = table.column_names
     prompt = _find_column(names, source.prompt, "request", *PROMPT_NAMES)
     calls = _find_column(names, source.answer, *_CALL_NAMES)
@@ -44,7 +46,7 @@ def read_requests(source: RowSource, stamp: Stamp, toolkit: Toolkit) -> RowSet:
             compare_labels=False,
         )
         rows = RowSet(examples)
-    elif len(table) and any(map(is_conversation, table[0].values())):
+    elif any(map(is_conversation, table[0].values())):
         rows = read_rows(source, stamp)
     else:
         raise DataError(

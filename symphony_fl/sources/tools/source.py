@@ -17,6 +17,7 @@ from symphony_fl.config.rows import WRITER_KEY_VARIABLE, RowsOptions
 from symphony_fl.data.names import list_names
 from symphony_fl.errors import printable
 from symphony_fl.learning.skills.base import SkillError
+from symphony_fl.learning.skills.structured import find_calls
 from symphony_fl.learning.tasks.task_sampler import held_out
 from symphony_fl.sources.environments.limits import choose_limits
 from symphony_fl.sources.environments.skill import EnvironmentSkill
@@ -165,7 +166,11 @@ class Tools(Environments):
         if (test := skill.load_test()) is None:
             report("note: the score is on the model's own requests; --test names real ones")
             return
-        for line in test.examples.report():
+        declined = sum(not find_calls(one.answers[0]) for one in test.examples)
+        for line in (
+            *test.examples.report(),
+            f"{len(test.examples):,} requests, {declined:,} of them without a call",
+        ):
             report(f"{Path(skill.test).name}: {line}")
 
     def build_skill(self, recipe: Recipe, rows: RowsOptions, **fields: Any) -> EnvironmentSkill:

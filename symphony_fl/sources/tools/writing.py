@@ -134,7 +134,8 @@ def write_values(
     for (_, name), text in zip(rows, texts, strict=True):
         for value in re.findall(r'"([^\W\d][\w .@/:-]+\w)"', f'"{text}'):
             concepts = find_concepts(value)
-            if concepts and not concepts & reserved and len(value.split()) <= MAX_VALUE_WORDS:
+            is_reserved = any(word.startswith(tuple(concepts)) for word in reserved)
+            if concepts and not is_reserved and len(value.split()) <= MAX_VALUE_WORDS:
                 values[name].append(value)
     return {(tool, name): values[name] for tool, name in prompts}
 
