@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from symphony_fl.storage.folders import write_json
 from symphony_fl.storage.versions import add_version, check_version
@@ -31,9 +31,7 @@ def read_verdicts(folder: Path) -> list[Verdict]:
     The list is empty if the file is missing or corrupt. Raises FormatError if a newer release wrote it.
     """
     try:
-        values = json.loads((folder / FILE).read_bytes())
-        check_version(values, folder / FILE)
-        return [Verdict(*row) for row in values["verdicts"]]
+        return [Verdict(*row) for row in _read_file(folder)["verdicts"]]
     except (FileNotFoundError, ValueError, KeyError, TypeError):
         return []
 
@@ -41,11 +39,16 @@ def read_verdicts(folder: Path) -> list[Verdict]:
 def read_round_samples(folder: Path) -> dict[int, list[Verdict]]:
     """Return a few checked proposals of each round; none if the file has none. Raises FormatError."""
     try:
-        values = json.loads((folder / FILE).read_bytes())
-        check_version(values, folder / FILE)
-        return {int(round): [Verdict(*row) for row in rows] for round, rows in values["rounds"]}
+        return {int(round): [Verdict(*row) for row in rows] for round, rows in _read_file(folder)["rounds"]}
     except (FileNotFoundError, ValueError, KeyError, TypeError):
         return {}
+
+
+def _read_file(folder: Path) -> Any:
+    """Return the file's content. Raises FormatError if a newer release wrote it."""
+    values = json.loads((folder / FILE).read_bytes())
+    check_version(values, folder / FILE)
+    return values
 
 
 def _sample_round(verdicts: list[Verdict]) -> list[Verdict]:
