@@ -26,6 +26,7 @@ PLANNED_SHARE = (
 )
 MIN_ROUNDS = 14  # of a default run; one epoch of a small file is too few steps
 TARGETS_PER_LABEL = 50  # of all agents together
+WHITENED_TARGETS_PER_LABEL = 80  # those steps are cheaper
 JSON_EPOCHS = 3  # with fewer, a small model fills optional fields that should be left out
 WHITENED_JSON_EPOCHS = 2
 MAX_DENSE_ROUNDS = 36  # of a default run that sends every parameter: under 15 MB for four small agents
@@ -155,7 +156,8 @@ def count_needed_rounds(recipe: Recipe) -> int:
     rows = recipe.tasks.rows[0]
     needed = max(choose_scale(recipe).min_steps, get_source(rows).min_steps)
     if targets := getattr(recipe.learner, "supervised", 0):
-        wanted = TARGETS_PER_LABEL * len(rows.labels) / recipe.agents
+        per_label = WHITENED_TARGETS_PER_LABEL if _is_whitened(recipe) else TARGETS_PER_LABEL
+        wanted = per_label * len(rows.labels) / recipe.agents
         if rows.metric == "json" and not recipe.tasks.thinking:
             epochs = WHITENED_JSON_EPOCHS if _is_whitened(recipe) else JSON_EPOCHS
             wanted = epochs * max(
