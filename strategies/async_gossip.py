@@ -117,6 +117,19 @@ class AsyncGossip:
             grid, self.roster, self.recorder, self.timeouts, config, self.router.introduction
         )
         self._resume(dispatcher)
+        try:
+            self._run_jobs(dispatcher, timeout)
+        except (
+            KeyboardInterrupt,
+            SystemExit,
+        ):  # a resumed run repeats no recorded job, so it would lack these bytes
+            self.recorder.book_bytes(max(self.recorder.history.rounds("train"), default=0), more=True)
+            raise
+        self._log_progress()
+        return self._collect_result()
+
+    def _run_jobs(self, dispatcher: Dispatcher, timeout: float) -> None:
+        """Start and record jobs until the last round is evaluated."""
         pause = PAUSE_SECONDS
         while True:
             self._begin_jobs(dispatcher)
@@ -134,8 +147,6 @@ class AsyncGossip:
             self._check_liveness(dispatcher, timeout)
             time.sleep(pause)
             pause = min(MOST_PAUSE, 1.5 * pause)
-        self._log_progress()
-        return self._collect_result()
 
     def _collect_result(self) -> Result:
         """Build and log Flower's `Result`, with the recorded metrics of each finished network round."""

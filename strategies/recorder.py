@@ -244,13 +244,14 @@ class Recorder:
         self.record_server(round)
 
     def _record_bytes(self, round: int, more: bool) -> None:
-        for agent, counts in sorted(self._bytes.items()):
+        for agent in sorted(self._bytes):
+            counts = defaultdict(float, self._bytes[agent])
             if more:
                 for name, size in self.history.metrics("bytes", round, agent).items():
                     counts[name] += size
             self.history.add(Event("bytes", round, agent, dict(counts)))
+            del self._bytes[agent]
             self._tracker.agent(agent, round, counts)
-        self._bytes.clear()
 
     def record_server(self, round: int) -> None:
         """Record the server's time and memory at the end of a round."""

@@ -279,14 +279,18 @@ def _count_finished_rounds(recipe: Recipe, roster: Roster, history: History) -> 
     centralized run it is the trainer's step.
     """
     if is_centralized(recipe):
-        return roster.members()[TRAINER].round
+        return _omit_unrecorded(roster.members()[TRAINER].round, history)
     if not recipe.asynchronous:
         recorded = max(history.rounds("train"), default=0)
         slowest = min(member.round for member in roster.members())
-        if max(history.rounds("server"), default=slowest) == slowest - 1:
-            slowest -= 1
-        return max(slowest, recorded - 1)
+        return max(_omit_unrecorded(slowest, history), recorded - 1)
     return sum(map(len, history.own_rounds().values())) // recipe.agents
+
+
+def _omit_unrecorded(round: int, history: History) -> int:
+    """Return `round`, or the one before if its recording was cut short."""
+    last = max(history.rounds("server"), default=round)
+    return last if last == round - 1 else round
 
 
 def _lacks_first_evaluation(roster: Roster, history: History) -> bool:

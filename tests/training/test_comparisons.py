@@ -264,3 +264,20 @@ def check_comparison_page(link, screenshot):
                 assert names.all_inner_texts() == ["gossip", "fedavg", "alone", "pooled"]
         finally:
             server.terminate()
+
+
+@pytest.mark.parametrize("name", ["async1_centralized", "async_gossip"])
+def test_other_strategies_leave_no_gap_either(home, interrupt, tmp_path, name):
+    options = "rounds=4 tasks.held_out=2 tasks.evaluate_every=2 learner.prompts=4".split()
+    recipe = check_recipe(load_recipe(name, [*QUICK, *options]))
+    play(recipe, tmp_path / "whole/run")
+    for event in (("train", 1, 0), ("evaluate", 2, 0), ("bytes", 3, 0)):
+        interrupt("run", *event)
+        with pytest.raises(KeyboardInterrupt):
+            play(recipe, tmp_path / "run")
+    play(recipe, tmp_path / "run")
+    first, second = (
+        {(event.kind, event.round, event.agent) for event in History(folder / "history.jsonl")}
+        for folder in (tmp_path / "whole/run", tmp_path / "run")
+    )
+    assert first <= second  # repeated messages may add bytes
