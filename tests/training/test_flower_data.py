@@ -7,6 +7,7 @@ import tomllib
 import zipfile
 
 import pytest
+from chat_models import save_chat_model
 from empty_store import empty_store
 from flwr.app import Context, RecordDict
 from flwr.cli.build import build_fab_from_disk
@@ -51,6 +52,15 @@ def test_files_and_rewards_are_lists(loop, plan, write_tickets, chat_model, tmp_
     files = [write_tickets(), write_tickets("b.csv", range(200, 300))]
     config = {"data": ",".join(files), "reward": ", ".join(rewards), "model": chat_model, "answer": "shop"}
     assert resolve_recipe(config, loop.grid, on_devices=False) == plan(files, rewards=rewards, answer="shop")
+
+
+def test_tools_need_no_data(loop, tmp_path):
+    (file := tmp_path / "bell.json").write_text(
+        json.dumps([{"name": "ring", "description": "Ring the bell."}])
+    )
+    config = {"tools": str(file), "model": save_chat_model(tmp_path / "model", "smollm2")}
+    recipe = resolve_recipe(config, loop.grid, on_devices=False)
+    assert (recipe.selfplay.name, recipe.tasks.rows[0].tools) == ("requests", [str(file)])
 
 
 def test_a_run_shows_its_plan_progress_and_summary(

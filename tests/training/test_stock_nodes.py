@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from chat_models import save_chat_model
 from empty_store import empty_store
 from flwr.app import Context, RecordDict
 from in_this_process import play
@@ -30,19 +31,17 @@ def deploy(chat_model, write_tickets, tmp_path, monkeypatch):
     for module, name in ((resources, "_local"), (resources, "_private"), (local_data, "_bindings")):
         monkeypatch.setattr(module, name, getattr(module, name))  # restored after the test
 
-    def run(configs, *overrides, **rows):
+    def run(configs, *overrides, model=chat_model, **rows):
         sent = []
 
         def handle(agent, message):
-            config = {"partition-id": agent, "home": str(tmp_path / f"node{agent}"), "model": chat_model}
+            config = {"partition-id": agent, "home": str(tmp_path / f"node{agent}"), "model": model}
             reply = app(message, Context(1, agent, config | configs[agent], RecordDict(), {}))
             sent.append(to_bytes(reply.content))
             return reply
 
-        sample = [write_tickets("sample.csv", range(30))]
-        request = TrainRequest(
-            sample, chat_model, 2, rows=rows, overrides=[*SMALL, *overrides], on_devices=True
-        )
+        sample = [] if "tools" in rows else [write_tickets("sample.csv", range(30))]
+        request = TrainRequest(sample, model, 2, rows=rows, overrides=[*SMALL, *overrides], on_devices=True)
         return play(plan_training(request, print), tmp_path / "run", handle), b"".join(sent)
 
     return run
@@ -73,6 +72,18 @@ def test_a_node_runs_its_owners_reward(deploy, write_tickets, tmp_path):
     config = {"data": write_tickets(numbers=range(30)), "reward": "own.py:score"}
     result, _ = deploy([config, config], rewards=["server.py:score"], max_new_tokens=8)
     assert result["reward_after"] == 0.75
+
+
+def test_a_node_trains_on_its_owners_tools(deploy, tmp_path):
+    model = save_chat_model(tmp_path / "model", "smollm2", says=[" ring that bell"])
+    for name in ("server", "hidden"):
+        (tmp_path / f"{name}.json").write_text(
+            json.dumps([{"name": "ring", "description": "Ring the bell."}])
+        )
+    small = "rounds=1 tasks.held_out=3 learner.prompts=2 learner.samples=2 learner.supervised=3".split()
+    result, sent = deploy([{"tools": "hidden.json"}] * 2, *small, model=model, tools=["server.json"])
+    assert result["bytes_sent_per_agent"] and "missed_rounds" not in result
+    assert b"hidden" not in sent and b"that bell" not in sent
 
 
 def test_a_node_without_data_names_its_config(deploy):
