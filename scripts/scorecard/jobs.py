@@ -14,7 +14,7 @@ from zlib import crc32
 
 from scripts.measure import ROOT
 from scripts.scorecard.alternatives import answer_untrained, classify_linearly, tag_linearly, write_plain_sql
-from scripts.scorecard.records import Record
+from scripts.scorecard.records import SINGLE, Record
 from scripts.scorecard.tool_jobs import APPS_PROMPT, CONTROLS, HOME_PROMPT, prepare_apps, prepare_home
 
 MODEL, LARGER = (f"HuggingFaceTB/SmolLM2-{size}-Instruct" for size in ("135M", "1.7B"))
@@ -146,8 +146,8 @@ ALONE = (
     "tasks.patience=0",
 )
 JOINING = {  # the pooled learner takes the steps of all four agents
-    "isolated": ("strategy=isolated",),
-    "one pooled learner": ("agents=1", "learner.steps=12"),
+    SINGLE: ("agents=1", "tasks.validation=0"),
+    "one pooled learner": ("agents=1", "tasks.validation=0", "learner.steps=12"),
 }
 JOBS = {
     "snips": Job(
@@ -159,6 +159,7 @@ JOBS = {
             "GRPO beside the targets": ("learner.prompts=2", "learner.optimizer=whitened"),
         },
     ),
+    "snips-granite": Job("Seven labels, Granite-350M", "snips", partial(prepare_granite, prepare_snips)),
     "banking77": Job(
         "77 labels",
         "banking77",

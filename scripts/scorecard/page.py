@@ -50,6 +50,13 @@ def average_scores(runs: list[Record], moment: str) -> float:
     return fmean(one.mean() for one in read_scores(runs, moment).values())
 
 
+def describe_time(run: Record) -> str:
+    """Return a run's seed with its CPU minutes, or else with its elapsed minutes and cores."""
+    if "cpu_minutes" in run:
+        return f"{run['seed']}: {run['cpu_minutes']:.0f} CPU"
+    return f"{run['seed']}: {run['minutes']:.0f} on {run['cores']}"
+
+
 def render_row(label: str, runs: list[Record], defaults: list[Record]) -> str:
     """Return the table's line for the runs of one arm."""
     arm, rows, mean = runs[0]["arm"], len(runs[0]["after"][0]), average_scores(runs, "after")
@@ -72,7 +79,7 @@ def render_row(label: str, runs: list[Record], defaults: list[Record]) -> str:
         if arm != DEFAULTS:
             peer = describe_difference(read_scores(runs, "larger"), read_scores(defaults, "larger"))
             difference += f"; the peer {peer}"
-    minutes = ", ".join(f"{one['seed']}: {one['minutes']:.0f} on {one['cores']}" for one in runs)
+    minutes = ", ".join(map(describe_time, runs))
     megabytes = fmean(one["bytes"] for one in runs) / 1e6
     commits = ", ".join(dict.fromkeys(one["commit"] for one in runs))
     return (

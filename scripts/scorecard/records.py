@@ -11,6 +11,7 @@ import numpy as np
 from symphony_fl.storage.folders import write_atomically
 
 DEFAULTS, ALTERNATIVE = "defaults", "alternative"
+SINGLE = "one agent alone"
 _FILE = "scorecard.json"
 
 Record = dict[str, Any]

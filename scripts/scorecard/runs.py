@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import random
 import subprocess
 import sys
 from pathlib import Path
@@ -10,13 +12,16 @@ from typing import Any
 import symphony_fl as sf
 from scripts.measure import ROOT
 from scripts.scorecard.by_tool import describe_rows
+from scripts.scorecard.cpu_time import measure_cpu
 from scripts.scorecard.jobs import DATASETS, JOBS, MODEL
-from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, Record, select_runs
+from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, SINGLE, Record, select_runs
 from symphony_fl.config.options import Recipe
+from symphony_fl.data.tables import read_table
 from symphony_fl.learning.model.free_memory import count_cores
 from symphony_fl.metrics.history import History
 from symphony_fl.storage.folders import made
 from symphony_fl.storage.versions import read_result
+from symphony_fl.training.defaults import AGENTS
 
 _SECTIONS = {"adapter", "learner", "exchange", "topology", "curriculum", "selfplay", "reward"}
 _ROW_SETTINGS = {
@@ -56,10 +61,19 @@ def prepare_job(name: str, data: Path, work: Path) -> dict[str, Any]:
     return {"model": MODEL} | job.prepare(folder, made(work / name))
 
 
+def write_share(table: Path, seed: int, file: Path) -> Path:
+    """Write as many random rows of a table as one agent has."""
+    rows = list(read_table(str(table)))
+    share = random.Random(seed).sample(rows, len(rows) // AGENTS)
+    file.write_text("".join(f"{json.dumps(dict(row))}\n" for row in share), encoding="utf-8")
+    return file
+
+
 def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: list[Record]) -> Record:
     """Train or resume one run through Flower, and return its record. A control gets the defaults' rounds and batch."""
     folder, job = work / name / f"{arm}-{seed}".replace(" ", "-"), JOBS[name]
     commit, earlier = name_commit(), 0.0
+    timing = {}  # only of a run that is not resumed
     if not (folder / "recipe.json").exists():
         overrides = list(job.options)
         if arm != DEFAULTS:
@@ -69,7 +83,12 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
             overrides += [f"rounds={first['rounds']}", *job.arms[arm]]
             if "privacy" in first["settings"]:  # its batch fills the time
                 overrides.append(f"learner.supervised={first['settings']['learner']['supervised']}")
-        sf.train(overrides=overrides, seed=seed, folder=folder, **prepare_job(name, data, work))
+        arguments = prepare_job(name, data, work)
+        if arm == SINGLE:
+            arguments["data"] = write_share(arguments["data"], seed, work / name / f"share-{seed}.jsonl")
+        with measure_cpu() as meter:
+            sf.train(overrides=overrides, seed=seed, folder=folder, **arguments)
+        timing = {"cpu_minutes": round(meter.read_seconds() / 60, 1)}
     elif not (folder / "result.json").exists() or read_result(folder)["status"] != "completed":
         if not (folder / "result.json").exists() and (history := folder / "history.jsonl").exists():
             earlier = (
@@ -78,6 +97,7 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
         sf.resume(folder)
     if read_result(folder).get("stopped_by") == "time":  # a score must not depend on the machine
         sf.resume(folder, ["limits.minutes=0"])
+        timing = {}
     result, recipe = read_result(folder), sf.load_recipe(str(folder / "recipe.json"))
     events = sorted(
         History(folder / "history.jsonl").events("evaluate"), key=lambda one: (one.round, one.agent)
@@ -108,6 +128,7 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
                 {one.adapter: one.solved for one in events if one.round == events[-1].round}.values()
             ),
         }
+        | timing
         | ({"larger": larger} if larger else {})
         | (describe_rows(recipe) if job.is_by_tool else {})
     )

@@ -3,6 +3,8 @@
 import bz2
 import json
 import sqlite3
+import subprocess
+import sys
 from contextlib import closing
 from functools import partial
 from types import SimpleNamespace
@@ -12,10 +14,11 @@ from chat_models import save_chat_model
 
 from scripts.measure import ROOT
 from scripts.scorecard.alternatives import answer_untrained, tag_linearly
+from scripts.scorecard.cpu_time import CpuMeter
 from scripts.scorecard.jobs import JOBS, Job
 from scripts.scorecard.page import draw_figure, render_page
 from scripts.scorecard.records import DEFAULTS, read_records
-from scripts.scorecard.runs import prepare_job, run_alternative, run_job, select_settings
+from scripts.scorecard.runs import prepare_job, run_alternative, run_job, select_settings, write_share
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.versions import fill_added_options
 from symphony_fl.examples import DATA
@@ -233,3 +236,20 @@ def test_tools_count_equally_and_unrelated_rows_stand_apart():
     page = render_page([run, run | {"arm": "isolated", "after": ["11100", "00010"]}])
     assert "| 0.000 | 0.500 | +50.0 ± 0.0 | 0.50 | 1.00 to 0.00 |" in page
     assert "0.500; own 1.00, others 0.00 | +0.0" in page
+
+
+def test_an_agent_alone_has_a_quarter_of_the_rows(tmp_path):
+    lines = write_share(write_labels(tmp_path)[0], 0, tmp_path / "share.jsonl").read_text().splitlines()
+    assert len(set(lines)) == 500
+    assert len({json.loads(line)["label"] for line in lines}) == 7
+
+
+def test_the_cpu_time_keeps_a_process_that_has_ended():
+    code = "import sys, time\nwhile time.process_time() < 0.5: pass\nprint(flush=True)\nsys.stdin.read()"
+    meter = CpuMeter()
+    with subprocess.Popen(
+        [sys.executable, "-c", code], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+    ) as child:
+        child.stdout.readline()
+        meter.read_seconds()
+    assert meter.read_seconds() > 0.4
