@@ -1,7 +1,8 @@
 """Damping of LoRA's A along the strongest directions of each layer's input.
 
 Those directions are nearly the same for all rows. Through a random A, they use up the clipping norm and amplify the
-noise on B, while the differences between rows are lost.
+noise on B, while the differences between rows are lost. The optimizer of `rl/whitened.py` damps them too, but estimates
+them from the training rows, which a private run may not do.
 
 Shapes: N tokens, D inputs of a layer, K directions, R rank.
 """
@@ -18,6 +19,7 @@ import torch
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.supervised import encode_targets
+from symphony_fl.learning.rl.whitened import damp_directions
 from symphony_fl.learning.skills import Task
 
 SKETCH_ROWS = 256
@@ -51,8 +53,7 @@ class InputSketch:
         axes_KD = strongest_KD / sizes_K[:, None]
         kept_K = sizes_K.min() / sizes_K
         removed = float((self._rows @ axes_KD.T).square().sum(dim=0) @ (1 - kept_K**2)) / self._energy
-        factor_RD = self._factor.cpu()
-        damped_RD = factor_RD - (factor_RD @ axes_KD.T * (1 - kept_K)) @ axes_KD
+        damped_RD = damp_directions(self._factor.cpu(), axes_KD, 1 - kept_K)
         self._factor.copy_(damped_RD / max(1 - removed, 1e-2) ** 0.5)
 
 

@@ -77,9 +77,9 @@ class SecondMoments:
         values_F1K = self.axes_FKD.norm(dim=2).unsqueeze(1)
         rest_F11 = (width - values_F1K.sum(dim=2, keepdim=True)).clamp(min=0) / max(1, width - count)
         removed_F1K = (1 - (rest_F11 + DAMPING) / (values_F1K + DAMPING)).clamp(min=0)
-        strong_FRD = (rows_FRD @ self.axes_FKD.mT * (removed_F1K / values_F1K.square())) @ self.axes_FKD
-        solved_FRD: torch.Tensor = (rows_FRD - strong_FRD) / (rest_F11 + DAMPING)
-        return solved_FRD
+        return damp_directions(rows_FRD, self.axes_FKD, removed_F1K / values_F1K.square()) / (
+            rest_F11 + DAMPING
+        )
 
 
 class Whitened(AdamW):
@@ -177,6 +177,11 @@ class Whitened(AdamW):
     def _orient(self, factor: torch.Tensor, values: torch.Tensor) -> torch.Tensor:
         """Convert between the factor's shape and [R, D]."""
         return values.T if factor in self._transposed else values
+
+
+def damp_directions(rows: torch.Tensor, axes: torch.Tensor, removed: torch.Tensor) -> torch.Tensor:
+    """Return rows [..., R, D] less `removed` [..., K] times their parts along orthogonal axes [..., K, D]."""
+    return rows - (rows @ axes.mT * removed) @ axes
 
 
 def orthogonalize(momentum_FRD: torch.Tensor, moments: SecondMoments) -> torch.Tensor:
