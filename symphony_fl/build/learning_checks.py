@@ -37,6 +37,7 @@ def check_grpo_options(recipe: Recipe) -> None:
     proposes = isinstance(recipe.selfplay, SelfPlayOptions) and not recipe.tasks.rows
     for is_ignored, names, condition in (
         (not learner.kl, ("kl_correction", "kl_reference"), "unless learner.kl is above 0"),
+        (learner.optimizer == "whitened", ("beta2",), "with learner.optimizer=whitened"),
         (not learner.prompts, ("kl", "supervise"), "with learner.prompts=0"),
         (
             proposes or recipe.privacy.epsilon or recipe.strategy.name == "centralized",

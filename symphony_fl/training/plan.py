@@ -38,6 +38,7 @@ from symphony_fl.training.length import (
 from symphony_fl.training.precision import describe_device_memory
 from symphony_fl.training.privacy import describe_privacy
 from symphony_fl.training.public_inputs import use_public_inputs
+from symphony_fl.training.scaling import describe_assumed_weights
 
 RECIPE_FILE = "recipe.yaml"
 
@@ -92,6 +93,7 @@ def _plan_run(arguments: Arguments, location: Values, report: Report, *, is_coho
     remarks = describe_models(recipe) + describe_privacy(recipe, on_devices=request.on_devices)
     if not recipe.open_ended:
         remarks += length.list_remarks()
+    remarks += describe_assumed_weights(recipe)
     remarks += [f"note: {note}" for note in notes]
     summary = describe_length(recipe, durations, is_sample=request.on_devices)
     for line in (*source.describe(plan, planned), *describe_plan(recipe, plan.model, summary, remarks)):

@@ -53,6 +53,15 @@ def compare_weights(recipe: Recipe) -> float:
     return min(1.0, 2.0 ** round(math.log2(size / TUNED_WEIGHTS)))
 
 
+def describe_assumed_weights(recipe: Recipe) -> list[str]:
+    """Return a note if the default learning rate rests on `USUAL_WEIGHTS` instead of the checkpoint."""
+    if read_weight_scale(recipe.model.name, recipe.model.revision):
+        return []
+    return [
+        "note: the size of this model's weights is unknown, so the default learning rate is a cautious one"
+    ]
+
+
 def choose_scale(recipe: Recipe, *, by_weights: bool = True) -> ModelScale:
     """Interpolate geometrically between the settings of `SMALL` and `LARGE` models; for targets, through `MEDIUM`.
 

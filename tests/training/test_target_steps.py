@@ -8,12 +8,13 @@ from random_models import character_tokenizer, random_model
 from safetensors.numpy import load_file
 
 from symphony_fl.build.weights import count_targets, fit_weights
-from symphony_fl.config.recipe import RecipeError
+from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.learning.model.weight_scale import read_weight_scale
 from symphony_fl.metrics.history import History
 from symphony_fl.reports.tables import summary_table
 from symphony_fl.storage.checkpoints import read_committed_adapter
 from symphony_fl.training.plan import TrainRequest, plan_training
+from symphony_fl.training.scaling import describe_assumed_weights
 
 
 @pytest.fixture
@@ -52,6 +53,7 @@ def test_the_step_gives_way_to_the_users_options(plan, write_tickets, override, 
         ("learner.prompts=0 learner.supervised=0", "unless learner.supervised"),
         ("learner.prompts=0 learner.samples=3", "learner.samples: has no effect"),
         ("learner.optimizer=whitened adapter.kind=lora_sb", "needs adapter.kind"),
+        ("learner.optimizer=whitened learner.beta2=0.99", "beta2 = 0.99: has no effect"),
         ("learner.weights=[1,2]", "each of 4 agents"),
         ("learner.weights=[1,1,1,0]", "positive"),
         ("learner.weights=[1,1,1,5]", "4 times the median"),
@@ -70,12 +72,14 @@ def test_the_rate_follows_the_size_of_the_weights(tmp_path, write_tickets, size,
     character_tokenizer().save_pretrained(tmp_path / "model")
     recipe = plan_training(TrainRequest([write_tickets()], str(tmp_path / "model")), print)
     assert (recipe.learner.learning_rate, recipe.adapter.layers) == (rate, 8)
+    assert not describe_assumed_weights(recipe)
 
 
 @pytest.mark.parametrize("content", [b"", b"\xff" * 20, b"\x02" + bytes(7) + b"{}"])
 def test_a_corrupt_checkpoint_has_no_scale(tmp_path, content):
     (tmp_path / "model.safetensors").write_bytes(content)
     assert read_weight_scale(str(tmp_path)) is None
+    assert "is unknown" in describe_assumed_weights(load_recipe("smoke", [f"model.name={tmp_path}"]))[0]
 
 
 def test_a_claim_is_capped():
@@ -111,3 +115,12 @@ def test_too_long_steps_are_shortened_and_reported(run, write_tickets, tmp_path,
     assert "were shortened" not in caplog.text
     assert run("checked", write_tickets(), *wild)["loss_after"] < unchecked["loss_after"]
     assert "were shortened" in caplog.text
+
+
+def test_a_dishonest_member_cannot_stop_whitened_steps(plan, run, write_tickets):
+    attack = "adversary.agents=[3]", "adversary.attack=maximum", "rounds=2"
+    assert plan(write_tickets(), *attack, "exchange.robust=clip").learner.optimizer == "whitened"
+    exposed = run("exposed", write_tickets(), *attack)
+    defended = run("defended", write_tickets(), *attack, "exchange.robust=clip")
+    honest = run("honest", write_tickets(), "rounds=2")
+    assert defended["loss_after"] < 1.15 * honest["loss_after"] < exposed["loss_after"]

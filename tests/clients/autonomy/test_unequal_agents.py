@@ -37,6 +37,19 @@ def test_a_slow_agent_changes_nothing_but_the_time(tmp_path, undisturbed, slowdo
     assert fleet.loops[0].final["adapter"] == undisturbed
 
 
+def test_whitened_steps_do_not_depend_on_the_order_of_arrival(tmp_path):
+    options = "rounds=3 learner.optimizer=whitened exchange.selection=dense exchange.codec=sign".split()
+    adapters = set()
+    for slow in (1, 2):
+        fleet = AgentFleet(tmp_path / str(slow), *SMALL, *options)
+        fleet.slowdown[slow] = 5
+        fleet.finish()
+        agent = fleet.loops[0].agent
+        assert not np.array_equal(agent.state.adapter, agent.initial)
+        adapters |= {loop.final["adapter"] for loop in fleet.loops.values()}
+    assert len(adapters) == 1
+
+
 @pytest.mark.parametrize(
     ("options", "share"),
     [("tasks.split=all learner.supervised=2", 1 / 3), ("tasks.split=all", 1), ("learner.supervised=2", 1)],
