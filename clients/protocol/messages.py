@@ -69,7 +69,7 @@ class MessageError(PublicError, ValueError):
 def pack_greeting(run: str, recipe: Recipe) -> ConfigRecord:
     """Pack the handshake that every node receives before a run. The roster adds a nonce."""
     return ConfigRecord(
-        {"protocol": PROTOCOL, "run": run, "digest": recipe.digest, "recipe": recipe.to_json()}
+        {"protocol": PROTOCOL, "run": run, "digest": recipe.digest, "recipe": recipe.to_portable_json()}
     )
 
 

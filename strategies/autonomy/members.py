@@ -53,7 +53,9 @@ class Members:
         """Sign and return the run's name, recipe, member keys and weights' digests, for late joiners."""
         keys = [(member.agent, member.did) for member in self._roster.members()]
         base = self._roster.members()[0].base
-        manifest = Manifest(self._name, self._recipe.to_json(), keys, bytes.fromhex(self._start), base)
+        manifest = Manifest(
+            self._name, self._recipe.to_portable_json(), keys, bytes.fromhex(self._start), base
+        )
         return seal_manifest(self._key, self.log.run, manifest)
 
     def list_orders(self) -> list[bytes]:

@@ -244,8 +244,17 @@ class Recipe(Options):
         """Return canonical JSON: the same recipe gives the same bytes on every machine."""
         if self.version == 1:
             return _dump_json(dump_stable(self))
+        return self._dump_versioned(self.select_cohort(0).model_dump())
+
+    def to_portable_json(self) -> str:
+        """Return `to_json` without the added options that are unused, which an earlier release would reject."""
+        if self.version == 1:
+            return self.to_json()
+        return self._dump_versioned(dump_stable(self.select_cohort(0)))
+
+    def _dump_versioned(self, values: dict[str, Any]) -> str:
         identity = {"stored_identity": self.stored_identity} if self.stored_identity else {}
-        return _dump_json(self.select_cohort(0).model_dump() | {"version": self.version} | identity)
+        return _dump_json(values | {"version": self.version} | identity)
 
     @property
     def digest(self) -> str:

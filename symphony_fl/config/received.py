@@ -3,7 +3,7 @@
 A file may leave keys out, write a value in several ways and refer to the environment. Its author's machine resolves
 all that before the recipe travels. So a value from the network has exactly its field's type: true is not a number, 1 is
 not 1.0, "1" is not 1. Every field is there once, and text is short, printable, and contains no references.
-The exceptions are options newer than the sender (`versions.py`) and the prompt texts in `FREE_TEXTS`.
+The exceptions are options added by a release (`versions.py`) and the prompt texts in `FREE_TEXTS`.
 """
 
 from __future__ import annotations

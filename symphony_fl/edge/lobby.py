@@ -55,7 +55,7 @@ class Lobby:
         self._say = say
         self._run = hash_run(name, draft.identity)
         self._manifest = seal_manifest(
-            operator_key, self._run, Manifest(name, draft.to_json(), [], hash_blob(b""))
+            operator_key, self._run, Manifest(name, draft.to_portable_json(), [], hash_blob(b""))
         )
         self._keys: dict[int, str] = {}
         self._labels: dict[int, list[str]] = {0: draft.tasks.rows[0].labels}

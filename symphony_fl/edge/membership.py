@@ -179,7 +179,7 @@ def start_run(recipe: Recipe, folder: Path, device: Path, *, is_member: bool = F
     deadline = time.time() + recipe.strategy.seconds if recipe.strategy.seconds else None
     manifest = Manifest(
         name,
-        recipe.to_json(),
+        recipe.to_portable_json(),
         [(agent_id, first["did"])],
         bytes.fromhex(first["start"]),
         first["base"],

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from clients.protocol.messages import pack_greeting
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.config.legacy import RENAMED, get_defaults
 from symphony_fl.config.legacy_layers import RecipeWarning
@@ -35,6 +36,33 @@ def test_bundled_files_load_as_their_release_resolved_them(unpack, release, coun
         assert stored.model.name in (recipe.model.name, f"{recipe.model.name}-gguf")
         without_name = {"model": {"name"}}
         assert recipe.model_dump(exclude=without_name) == stored.model_dump(exclude=without_name), file.name
+
+
+def list_keys(value, prefix=""):
+    if isinstance(value, list):
+        return {key for item in value for key in list_keys(item, prefix)}
+    if isinstance(value, dict):
+        return {
+            key
+            for name, item in value.items()
+            for key in {f"{prefix}.{name}", *list_keys(item, f"{prefix}.{name}")}
+        }
+    return set()
+
+
+def test_a_handshake_names_only_the_new_options_that_the_run_uses(unpack):
+    folder = unpack("0.4", "recipes")
+
+    def list_new_keys(recipe, file):
+        sent = pack_greeting("run", recipe)["recipe"]
+        assert recipe_from_json(sent) == recipe
+        return list_keys(json.loads(sent)) - list_keys(json.loads(file.read_text()))
+
+    for file in folder.glob("*.json"):
+        assert not list_new_keys(recipe_from_json(file.read_text()), file), file.name
+    assert list_new_keys(load_recipe("smoke", ["adapter.layers=1"]), folder / "smoke.json") == {
+        ".adapter.layers"
+    }
 
 
 def test_translation_matches_the_recipes_that_were_ported_unchanged(unpack):
