@@ -40,6 +40,7 @@ _START_METRICS = {
     "likeliest_rows": "likeliest/rows",
     "baseline_commonest": "baseline/commonest",
     "baseline_linear": "baseline/linear",
+    "sample_before": "completions/sample",
     "truncated_before": "completions/truncated",
 }
 BEST_ROUND = "validation/best_round"

@@ -14,6 +14,7 @@ joining.py          state transfer to a late joiner
 evaluation.py       held-out accuracy; validation.py: the validation curve and the best adapter
 earlier_task.py     the score on the task of the run that this one continues; audit.py: a peer's canaries
 fair_start.py       the accuracy of the likeliest label before training
+start_sample.py     a short first evaluation of a model that solves nothing
 greedy_answers.py   the answers behind these; shared_work.py: their division among simulated agents
 trace.py            the agent's own updates, stored for comparison
 trainer.py          the learner of `centralized`; worker.py: its samplers; rollout_agent.py: their base class

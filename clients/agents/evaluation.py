@@ -20,6 +20,7 @@ from clients.agents.fair_start import score_likeliest_labels
 from clients.agents.greedy_answers import BATCH as BATCH
 from clients.agents.greedy_answers import Answers, answer_tasks
 from clients.agents.shared_work import open_shared_folder
+from clients.agents.start_sample import answer_failing_sample
 from clients.agents.validation import validate_adapter
 from symphony_fl.build.components import held_out_tasks
 from symphony_fl.build.generalization import harder_tasks, unseen_tasks
@@ -59,7 +60,12 @@ def evaluation(
     start = time.perf_counter()
     shared = open_shared_folder(folder, round, drop_earlier=not recipe.asynchronous)
     with_loss = round > 0 and recipe.has_targets
-    answers = answer_tasks(policy, recipe, tasks, recipe.learner.max_new_tokens, shared, with_loss=with_loss)
+    if not round and (answers := answer_failing_sample(policy, recipe, tasks, shared)):
+        metrics["completions/sample"] = float(len(answers.by_index))
+    else:
+        answers = answer_tasks(
+            policy, recipe, tasks, recipe.learner.max_new_tokens, shared, with_loss=with_loss
+        )
     accuracies, solved = _summarize_answers(answers, recipe, number)
     if not round:
         metrics |= score_likeliest_labels(policy, recipe, answers, shared)

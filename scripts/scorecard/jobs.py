@@ -164,7 +164,19 @@ JOBS = {
         "77 labels",
         "banking77",
         prepare_banking,
-        JOINING | {"skewed labels": ("tasks.rows.partition=dirichlet", "tasks.rows.concentration=0.1")},
+        JOINING
+        | {
+            "skewed labels": ("tasks.rows.partition=dirichlet", "tasks.rows.concentration=0.1"),
+            "16 rounds": ("rounds=16",),
+            "16 rounds of AdamW": (
+                "rounds=16",
+                "learner.optimizer=adamw",
+                "adapter.layers=10",
+                "learner.learning_rate=0.012",
+                "exchange.selection=dense",
+                "exchange.rule.decay=0.0",
+            ),
+        },
     ),
     "slurp": Job(
         "Sentences to JSON",

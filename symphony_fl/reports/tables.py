@@ -328,6 +328,14 @@ def _format_number(value: float | None, form: str) -> str:
 
 
 def qualify_start(result: Mapping[str, Any]) -> str:
+    """Return the remarks on the score before training; empty without any."""
+    remarks = [_qualify_format(result)]
+    if "sample_before" in result:
+        remarks.insert(0, f"on a sample of {result['sample_before']:.0f} rows")
+    return "; ".join(filter(None, remarks))
+
+
+def _qualify_format(result: Mapping[str, Any]) -> str:
     """Return a remark where the score before training may only reflect the answers' format; otherwise empty."""
     if "likeliest_before" in result:
         return (

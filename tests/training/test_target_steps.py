@@ -7,6 +7,7 @@ from in_this_process import play
 from random_models import character_tokenizer, random_model
 from safetensors.numpy import load_file
 
+from clients.agents import start_sample
 from symphony_fl.build.weights import count_targets, fit_weights
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.learning.model.weight_scale import read_weight_scale
@@ -124,3 +125,18 @@ def test_a_dishonest_member_cannot_stop_whitened_steps(plan, run, write_tickets)
     defended = run("defended", write_tickets(), *attack, "exchange.robust=clip")
     honest = run("honest", write_tickets(), "rounds=2")
     assert defended["loss_after"] < 1.15 * honest["loss_after"] < exposed["loss_after"]
+
+
+def test_only_a_start_that_solves_nothing_is_scored_on_a_sample(run, write_tickets, tmp_path, monkeypatch):
+    for name, rows in (("MIN_ROWS", 20), ("FIRST_ROWS", 2), ("SAMPLE_ROWS", 10)):
+        monkeypatch.setattr(start_sample, name, rows)
+    (file := tmp_path / "rows.csv").write_text(
+        "text,label\n" + "".join(f"{n},{'xy'[n % 2]}\n" for n in range(300))
+    )
+    first = run("first", file, "agents=1", "learner.steps=20")
+    assert "0.000 (on a sample of 10 rows; " in summary_table(first)
+    before, after = History(tmp_path / "first/history.jsonl").events("evaluate")
+    assert len(before.solved) == len(after.solved) > 20
+    second = run("second", file, "agents=1", f"adapter.start={tmp_path / 'first'}")
+    assert "sample_before" not in second
+    assert second["accuracy_before"] == first["accuracy_after"] > 0
