@@ -1,6 +1,6 @@
 """Paired comparison of runs that were evaluated on the same rows."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import numpy as np
@@ -18,13 +18,20 @@ def read_scores(run: Path) -> np.ndarray:
     return scores
 
 
-def describe_difference(scores: Scores, others: Scores) -> str:
-    """Return the mean difference in points on the common seeds, with a 95 % interval over the rows."""
+def compute_margin(values: np.ndarray, clusters: Sequence[int] = ()) -> float:
+    """Return half of the 95 % interval of a mean. Rows of one cluster, such as paraphrases, are not independent."""
+    indices = np.unique(list(clusters) or range(len(values)), return_inverse=True)[1]
+    sums = np.bincount(indices, weights=values - values.mean())
+    return float(1.96 * sums.std(ddof=1) * len(sums) ** 0.5 / len(values))
+
+
+def describe_difference(scores: Scores, others: Scores, clusters: Sequence[int] = ()) -> str:
+    """Return the mean difference in points on the common seeds, with a 95 % interval over the rows or `clusters`."""
     seeds = sorted(scores.keys() & others.keys())
     if not seeds:
         return "no common seed"
     differences = 100 * np.mean([scores[seed] - others[seed] for seed in seeds], axis=0)
-    margin = 1.96 * differences.std(ddof=1) / len(differences) ** 0.5
+    margin = compute_margin(differences, clusters)
     each = ", ".join(f"{100 * np.mean(scores[seed] - others[seed]):+.1f}" for seed in seeds)
     return f"{differences.mean():+.1f} ± {margin:.1f}" + (f" (by seed: {each})" if len(seeds) > 1 else "")
 

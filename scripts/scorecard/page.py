@@ -8,7 +8,7 @@ from statistics import fmean
 import numpy as np
 from matplotlib.figure import Figure
 
-from scripts.measure.paired import describe_difference
+from scripts.measure.paired import compute_margin, describe_difference
 from scripts.scorecard import by_tool
 from scripts.scorecard.jobs import DATASETS, JOBS
 from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, Record, read_records, read_scores, select_runs
@@ -22,7 +22,7 @@ _PAGE = """\
 
 Unless its title says otherwise, each job trains four agents of SmolLM2-135M-Instruct through Flower on the defaults of
 `symphony train`, on AMD EPYC or Intel Xeon cores. Scores are the share of test rows with the full score, with 95%
-intervals over the rows.
+intervals over the rows. Questions with the same query count as one cluster.
 The difference, in points, is to the start, or for a control or an alternative to the defaults. Jobs with tools or
 ε begin after a supervised warm start on made-up rows. Linear models get all training rows, pooled and without privacy.
 The 1.7B model runs in bfloat16 on CPUs with AMX, and otherwise in float32.
@@ -50,6 +50,15 @@ def average_scores(runs: list[Record], moment: str) -> float:
     return fmean(one.mean() for one in read_scores(runs, moment).values())
 
 
+def compute_interval(runs: list[Record], clusters: list[int]) -> tuple[float, float]:
+    """Return Wilson's interval of the final score, for the number of independent rows that the clusters are worth."""
+    scores = np.mean(list(read_scores(runs, "after").values()), axis=0)
+    rows = len(scores)
+    if clusters and (margin := compute_margin(scores, clusters)):
+        rows = min(rows, round(rows * (compute_margin(scores) / margin) ** 2))
+    return wilson_interval(float(scores.mean()), rows)
+
+
 def describe_time(run: Record) -> str:
     """Return a run's seed with its CPU minutes, or else with its elapsed minutes and cores."""
     if "cpu_minutes" in run:
@@ -60,16 +69,22 @@ def describe_time(run: Record) -> str:
 def render_row(label: str, runs: list[Record], defaults: list[Record]) -> str:
     """Return the table's line for the runs of one arm."""
     arm, rows, mean = runs[0]["arm"], len(runs[0]["after"][0]), average_scores(runs, "after")
-    after = "{:.3f} ({:.2f} to {:.2f})".format(mean, *wilson_interval(mean, rows))
+    clusters = defaults[0].get("clusters", [])[:rows]
+    after = "{:.3f} ({:.2f} to {:.2f})".format(mean, *compute_interval(runs, clusters))
     scores, others = (
         read_scores(runs, "after"),
         read_scores(defaults, "before" if arm == DEFAULTS else "after"),
     )
     if arm == ALTERNATIVE:  # it has no seed, and may cover only the first rows
         others = {seed: values[:rows] for seed, values in others.items()}
-        difference = describe_difference(dict.fromkeys(others, scores[0]), others)
+        difference = describe_difference(dict.fromkeys(others, scores[0]), others, clusters)
+        if rows < len(defaults[0]["after"][0]):
+            after += f"; the defaults on these rows {np.mean(list(others.values())):.3f}"
         return f"| {label} | {rows} | | {after} | {difference} | | | |"
-    before, difference = f"{average_scores(runs, 'before'):.3f}", describe_difference(scores, others)
+    before, difference = (
+        f"{average_scores(runs, 'before'):.3f}",
+        describe_difference(scores, others, clusters),
+    )
     for key in runs[0].get("details", ()):
         first, last = np.mean([one["details"][key] for one in runs], axis=0)
         name = key.removeprefix("accuracy_field/").removeprefix("completions/").removesuffix("/held_out")
@@ -123,19 +138,28 @@ def render_page(records: list[Record]) -> str:
     return _PAGE.format(rows="\n".join(rows), tools=render_tools(records), datasets="\n".join(datasets))
 
 
+def select_first_rows(run: Record, count: int) -> Record:
+    """Return a record with only its first test rows."""
+    scores = {moment: [bits[:count] for bits in run[moment]] for moment in ("before", "after")}
+    return run | scores | {"clusters": run.get("clusters", [])[:count]}
+
+
 def draw_figure(records: list[Record]) -> Figure:
-    """Plot the score of each job on the defaults before and after training, and that of its alternative."""
+    """Plot the score of each job on the defaults before and after training, and its alternative's, on the same rows."""
     names = [name for name, job in JOBS.items() if job.is_default and select_runs(records, name, DEFAULTS)]
     figure = Figure(figsize=(9, 1.1 + 0.33 * len(names)), layout="constrained")
     axes = figure.subplots()
     for index, name in enumerate(names):
         runs = select_runs(records, name, DEFAULTS)
-        before, after = average_scores(runs, "before"), average_scores(runs, "after")
+        if others := select_runs(records, name, ALTERNATIVE):
+            runs = [select_first_rows(run, len(others[0]["after"][0])) for run in runs]
+        before = average_scores(runs, "before")
+        after = average_scores(runs, "after")
         axes.hlines(index, before, after, color="0.8")
-        axes.hlines(index, *wilson_interval(after, len(runs[0]["after"][0])), color="C0", linewidth=2.5)
+        axes.hlines(index, *compute_interval(runs, runs[0].get("clusters", [])), color="C0", linewidth=2.5)
         axes.plot(before, index, "o", color="0.6", label="before", clip_on=False)
         axes.plot(after, index, "o", color="C0", label="after, with 95% interval")
-        if others := select_runs(records, name, ALTERNATIVE):
+        if others:
             axes.plot(
                 average_scores(others, "after"), index, "x", color="C3", label="alternative", clip_on=False
             )

@@ -15,6 +15,7 @@ from scripts.scorecard.by_tool import describe_rows
 from scripts.scorecard.cpu_time import measure_cpu
 from scripts.scorecard.jobs import DATASETS, JOBS, MODEL
 from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, SINGLE, Record, select_runs
+from symphony_fl.build.components import held_out_tasks
 from symphony_fl.config.options import Recipe
 from symphony_fl.data.tables import read_table
 from symphony_fl.learning.model.free_memory import count_cores
@@ -59,6 +60,14 @@ def prepare_job(name: str, data: Path, work: Path) -> dict[str, Any]:
     if not (folder := data / job.dataset).is_dir():
         sys.exit(f"{folder}: no such folder; the job {name} needs {DATASETS[job.dataset]} there")
     return {"model": MODEL} | job.prepare(folder, made(work / name))
+
+
+def cluster_questions(recipe: Recipe) -> Record:
+    """Return the number of each test question's query, which its paraphrases share; nothing for other jobs."""
+    if recipe.tasks.rows[0].metric != "sql":
+        return {}
+    queries = [" ".join(task.answer.lower().split()) for task in held_out_tasks(recipe)]
+    return {"clusters": list(map(queries.index, queries))}
 
 
 def write_share(table: Path, seed: int, file: Path) -> Path:
@@ -129,6 +138,7 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
             ),
         }
         | timing
+        | cluster_questions(recipe)
         | ({"larger": larger} if larger else {})
         | (describe_rows(recipe) if job.is_by_tool else {})
     )

@@ -126,12 +126,19 @@ def test_a_control_is_compared_with_the_defaults():
     arms = {"defaults": ["1110"], "isolated": ["1000", "0100"], "alternative": ["10"]}
     records = [run | {"arm": arm, "after": after} for arm, after in arms.items()]
     page = render_page(records)
-    assert "| 2 | | 0.500 (0.09 to 0.91) | -50.0" in page  # on the first two rows
-    assert [line.get_xdata()[0] for line in draw_figure(records).axes[0].lines] == [0, 0.75, 0.5]
+    assert "| 2 | | 0.500 (0.09 to 0.91); the defaults on these rows 1.000 | -50.0" in page
+    assert [line.get_xdata()[0] for line in draw_figure(records).axes[0].lines] == [0, 1, 0.5]
     assert (
         "| 4 | 0.000 | 0.750 (0.30 to 0.95) | +75.0 ± 49.0" in page
         and "| 0.250 (0.05 to 0.70) | -50.0" in page
     )
+
+
+def test_paraphrases_do_not_narrow_an_interval():
+    run = {"job": "spider", "arm": DEFAULTS, "seed": 0, "commit": "abc", "cpu_minutes": 3, "bytes": 0}
+    run |= {"before": ["0" * 8], "after": ["1110" * 2]}
+    assert "+75.0 ± 32.1" in render_page([run])
+    assert "+75.0 ± 49.0 | 0: 3 CPU" in render_page([run | {"clusters": [0, 1, 2, 3] * 2}])
 
 
 def test_spider_is_read_as_published(tmp_path):
