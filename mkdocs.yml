@@ -53,6 +53,7 @@ nav:
       - Bids and ledgers: society.md
       - Security: security.md
   - Scorecard: scorecard.md
+  - Methods: methods.md
   - Results: results.md
   - Develop:
       - Architecture: architecture.md
