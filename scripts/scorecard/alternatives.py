@@ -8,6 +8,7 @@ from contextlib import closing
 from dataclasses import replace
 from itertools import groupby
 from pathlib import Path
+from runpy import run_path
 from typing import Any
 
 import pandas as pd
@@ -16,6 +17,7 @@ from sklearn.pipeline import Pipeline, make_pipeline
 from sklearn.svm import LinearSVC
 
 from clients.agents.greedy_answers import answer_tasks
+from scripts.measure import ROOT
 from scripts.scorecard.records import Record
 from symphony_fl.build.components import held_out_tasks
 from symphony_fl.build.learners import recipe_policy
@@ -32,12 +34,18 @@ UNTRAINED_ROWS = 100  # a search with 1.7B parameters takes most of a CPU minute
 PLAIN_SQL = ("tasks.rows.grammar=templates", "tasks.rows.candidates=0", "tasks.rows.max_new_tokens=256")
 WHOLE_TABLES = 50  # of a larger database, only the tables of our own prompt are shown
 REPORT_EVERY = 20  # rows
+ENCODER = "sentence-transformers/all-MiniLM-L6-v2"
+FEATURES = 2048
 
 
 def classify_linearly(arguments: dict[str, Any]) -> Record:
-    """Fit TF-IDF and a linear SVM to all training rows."""
-    train, test = (pd.read_csv(arguments[key]).to_numpy().T for key in ("data", "test"))
-    return _record_outcomes(_fit_classifier(*train).predict(test[0]) == test[1])
+    """Fit the ridge head of `examples/flower-classifier` to all training rows."""
+    example = run_path(str(ROOT / "examples/flower-classifier/gossip_classifier/task.py"))
+    texts, labels = pd.read_csv(arguments["data"]).to_numpy().T
+    questions, expected = pd.read_csv(arguments["test"]).to_numpy().T
+    features = example["compute_features"](texts, ENCODER, FEATURES)
+    statistics = example["compute_statistics"](features, labels, sorted(set(labels)))
+    return _record_outcomes(example["predict"](statistics, questions, ENCODER) == expected)
 
 
 def tag_linearly(arguments: dict[str, Any]) -> Record:

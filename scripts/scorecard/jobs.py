@@ -46,7 +46,7 @@ class Job:
     prepare: Callable[[Path, Path], dict[str, Any]]
     arms: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     options: tuple[str, ...] = ()  # that define the job
-    alternative: tuple[str, Callable[[dict[str, Any]], Record]] = ("linear classifier", classify_linearly)
+    alternative: tuple[str, Callable[[dict[str, Any]], Record]] = ("ridge head on MiniLM", classify_linearly)
     is_by_tool: bool = False  # scores are means over tools, and the start is the alternative
 
     @property

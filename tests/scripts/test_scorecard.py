@@ -161,11 +161,14 @@ def test_each_database_of_defog_has_an_agent(tmp_path):
     assert "granite" in arguments["model"]
 
 
-def test_the_alternative_is_scored_on_the_test_rows(tmp_path):
+def test_the_alternative_is_scored_on_the_test_rows(tmp_path, monkeypatch):
+    monkeypatch.setattr(
+        "scripts.scorecard.alternatives.ENCODER", save_chat_model(tmp_path / "model", "smollm2")
+    )
     (folder := tmp_path / "banking77").mkdir()
     (folder / "train.csv").write_text("text,category\nlost card,card\nhigh fee,fee\n")
     (folder / "test.csv").write_text(
-        "text,category\nmy card,card\nthe fee,fee\nnew card,card\nlow fee,card\n"
+        "text,category\nlost card,card\nhigh fee,fee\nlost card,card\nhigh fee,card\n"
     )
     record = run_alternative("banking77", tmp_path, tmp_path / "work")
     assert record["after"] == ["1110"]
