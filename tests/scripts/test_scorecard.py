@@ -11,6 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 from chat_models import save_chat_model
+from random_models import save_random_model
 
 from scripts.measure import ROOT
 from scripts.scorecard.alternatives import answer_untrained, tag_linearly
@@ -163,7 +164,7 @@ def test_each_database_of_defog_has_an_agent(tmp_path):
 
 def test_the_alternative_is_scored_on_the_test_rows(tmp_path, monkeypatch):
     monkeypatch.setattr(
-        "scripts.scorecard.alternatives.ENCODER", save_chat_model(tmp_path / "model", "smollm2")
+        "scripts.scorecard.alternatives.ENCODER", save_random_model(tmp_path / "model", "llama")
     )
     (folder := tmp_path / "banking77").mkdir()
     (folder / "train.csv").write_text("text,category\nlost card,card\nhigh fee,fee\n")
