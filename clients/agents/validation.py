@@ -2,7 +2,8 @@
 
 The best adapter has the lowest loss if the run trains on answers, because a loss varies less than an accuracy.
 Otherwise it has the highest reward, also on a database, where many queries are right.
-On control questions, it is the last adapter that is not clearly worse than the start.
+On control questions, it is the last adapter that is not clearly worse than the start. Whitened steps gain most as their
+rate decays, so there it is the last adapter whose loss is not clearly above the lowest.
 Each agent selects its own, so devices need not reveal their rows.
 """
 
@@ -28,6 +29,7 @@ from symphony_fl.storage.completions import store_completions
 from symphony_fl.storage.validation_scores import read_validation_scores, store_validation_score
 
 CONTROL_TOLERANCE = 0.07  # two of 32 questions, about the standard error of a paired difference
+LOSS_TOLERANCE = 2.0  # over the root of the number of rows: a quarter of the loss on 64 rows
 
 
 def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -> dict[str, float]:
@@ -58,6 +60,9 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
     is_control = all(task.origin == CONTROL for task in tasks)
     if is_control and best is not None and best.rows == rows:  # the start's criterion stays the bar
         criterion = min(criterion + CONTROL_TOLERANCE, best.criterion)
+    is_whitened = is_supervised and getattr(recipe.learner, "optimizer", "") == "whitened"
+    if is_whitened and best is not None and best.round and best.rows == rows:
+        criterion = _tolerate_noise(criterion, best.criterion, len(tasks))
     has_feedback = (
         recipe.feedback.name != "none"
     )  # the rows do not measure its gain, so the last adapter is used
@@ -71,6 +76,12 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
         store_completions(folder, sample)
     named = {f"validation/{name}": value for name, value in metrics.items()}
     return named | {"seconds/validate": time.perf_counter() - start}
+
+
+def _tolerate_noise(criterion: float, best: float, rows: int) -> float:
+    """Raise a negated loss to the `best` one if so few rows cannot tell them apart."""
+    lowest = best * (1 + LOSS_TOLERANCE / math.sqrt(rows))
+    return best if lowest <= criterion < best else criterion
 
 
 def read_selfplay_share(recipe: Recipe, round: int, folder: Path) -> float | None:

@@ -1,5 +1,7 @@
 """Runs on answers: their step, their rate for the model's weights, and agents with unequal rows."""
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
 from empty_store import empty_store
@@ -8,11 +10,14 @@ from random_models import character_tokenizer, random_model
 from safetensors.numpy import load_file
 
 from clients.agents import start_sample
+from clients.agents.validation import validate_adapter
+from symphony_fl.build.learners import recipe_policy
 from symphony_fl.build.weights import count_targets, fit_weights
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.learning.model.weight_scale import read_weight_scale
 from symphony_fl.metrics.history import History
 from symphony_fl.reports.tables import summary_table
+from symphony_fl.storage.best_adapter import read_best_adapter
 from symphony_fl.storage.checkpoints import read_committed_adapter
 from symphony_fl.training.plan import TrainRequest, plan_training
 from symphony_fl.training.scaling import describe_assumed_weights
@@ -140,3 +145,18 @@ def test_only_a_start_that_solves_nothing_is_scored_on_a_sample(run, write_ticke
     second = run("second", file, "agents=1", f"adapter.start={tmp_path / 'first'}")
     assert "sample_before" not in second
     assert second["accuracy_before"] == first["accuracy_after"] > 0
+
+
+@pytest.mark.parametrize(
+    ("optimizer", "earlier", "ratio", "winner"),
+    [("whitened", 1, 0.9, 2), ("whitened", 1, 0.4, 1), ("whitened", 0, 0.9, 0), ("adamw", 1, 0.9, 1)],
+)
+def test_noise_does_not_discard_later_whitened_steps(
+    plan, write_tickets, tmp_path, optimizer, earlier, ratio, winner
+):
+    recipe = plan(write_tickets(), f"learner.optimizer={optimizer}")
+    policy = recipe_policy(recipe)
+    bar = -ratio * validate_adapter(policy, recipe, earlier, tmp_path)["validation/loss"]
+    replace(read_best_adapter(tmp_path), criterion=bar).save(tmp_path)
+    assert validate_adapter(policy, recipe, 2, tmp_path)["validation/best_round"] == winner
+    assert read_best_adapter(tmp_path).criterion == bar
