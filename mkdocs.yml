@@ -16,6 +16,7 @@ theme:
       toggle: {icon: material/weather-sunny, name: Light}
 nav:
   - Home: index.md
+  - Tutorial: tutorial.md
   - Guides:
       - Quickstart: quickstart.md
       - Train on your data: train.md
