@@ -77,9 +77,10 @@ class SecondMoments:
         values_F1K = self.axes_FKD.norm(dim=2).unsqueeze(1)
         rest_F11 = (width - values_F1K.sum(dim=2, keepdim=True)).clamp(min=0) / max(1, width - count)
         removed_F1K = (1 - (rest_F11 + DAMPING) / (values_F1K + DAMPING)).clamp(min=0)
-        return damp_directions(rows_FRD, self.axes_FKD, removed_F1K / values_F1K.square()) / (
-            rest_F11 + DAMPING
-        )
+        solved_FRD: torch.Tensor = damp_directions(
+            rows_FRD, self.axes_FKD, removed_F1K / values_F1K.square()
+        ) / (rest_F11 + DAMPING)
+        return solved_FRD
 
 
 class Whitened(AdamW):
