@@ -182,7 +182,7 @@ JOBS = {
         "Sentences to JSON",
         "slurp",
         partial(prepare_converted, "slurp"),
-        JOINING,
+        JOINING | {SINGLE: (*JOINING[SINGLE], "learner.learning_rate=0.0007")},  # see docs/methods.md
         alternative=("linear tagger", tag_linearly),
     ),
     "reading": Job(

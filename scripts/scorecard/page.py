@@ -23,6 +23,7 @@ _PAGE = """\
 Unless its title says otherwise, each job trains four agents of SmolLM2-135M-Instruct through Flower on the defaults of
 `symphony train`, on AMD EPYC or Intel Xeon cores. Scores are the share of test rows with the full score, with 95%
 intervals over the rows. Questions with the same query count as one cluster.
+A start of 0.000 on 1,000 or more rows may come from a sample of 300.
 The difference, in points, is to the start, or for a control or an alternative to the defaults. Jobs with tools or
 ε begin after a supervised warm start on made-up rows. Linear models get all training rows, pooled and without privacy.
 The 1.7B model runs in bfloat16 on CPUs with AMX, and otherwise in float32.

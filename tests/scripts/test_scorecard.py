@@ -71,22 +71,25 @@ STAND_INS = {
         (name for name, job in JOBS.items() if job.dataset in ("spider", "wikisql", "defog")),
         lambda folder: (DATA / "shop.sqlite", {}),
     ),
-    **dict.fromkeys(("snips", "cohorts"), write_labels),
+    **dict.fromkeys(("snips", "snips-granite", "cohorts"), write_labels),
     **dict.fromkeys(("private", "private-grpo"), write_labels_with_test),
 }
 FITTED = {  # to the machine and the data
     "private": ("supervised", "max_new_tokens"),
     "private-grpo": ("prompts", "learning_rate", "max_new_tokens"),
-    **dict.fromkeys(("snips", "banking77", "slurp", "reading", "cohorts"), ("max_new_tokens",)),
+    **dict.fromkeys(
+        ("snips", "snips-granite", "banking77", "slurp", "reading", "cohorts"), ("max_new_tokens",)
+    ),
 }
 
 
 @pytest.mark.parametrize("job", sorted({record["job"] for record in RECORDS if "settings" in record}))
 def test_the_recorded_settings_are_the_planned_ones(job, tmp_path, monkeypatch):
     """If this fails, delete the job's records and run it again."""
-    monkeypatch.setattr("symphony_fl.training.scaling.read_weight_scale", lambda *_: 0.19)
+    scale, layers = (0.02, 28) if job.endswith("-granite") else (0.19, 30)
+    monkeypatch.setattr("symphony_fl.training.scaling.read_weight_scale", lambda *_: scale)
     monkeypatch.setattr(
-        "symphony_fl.training.adjustments.targets.read_model_shape", lambda _: SimpleNamespace(layers=30)
+        "symphony_fl.training.adjustments.targets.read_model_shape", lambda _: SimpleNamespace(layers=layers)
     )
     file, rows = STAND_INS[job](tmp_path)
     model = save_chat_model(tmp_path / "model", "smollm2")
