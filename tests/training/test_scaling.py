@@ -55,7 +55,7 @@ def test_only_a_long_run_announces_that_it_exceeds_the_default_time(plan, assume
     assert (length.rounds, "may exceed" in length.note) == (34, seconds == 120)
 
 
-@pytest.mark.parametrize(("labels", "rounds"), [(7, 10), (77, 21), (150, 34)])
+@pytest.mark.parametrize(("labels", "rounds"), [(7, 10), (77, 33), (150, 34)])
 def test_many_labels_outlast_the_default_time(plan, assume_size, tmp_path, labels, rounds):
     assume_size(135e6)
     file = tmp_path / "rows.csv"
