@@ -82,10 +82,8 @@ def render_row(label: str, runs: list[Record], defaults: list[Record]) -> str:
         if rows < len(defaults[0]["after"][0]):
             after += f"; the defaults on these rows {np.mean(list(others.values())):.3f}"
         return f"| {label} | {rows} | | {after} | {difference} | | | |"
-    before, difference = (
-        f"{average_scores(runs, 'before'):.3f}",
-        describe_difference(scores, others, clusters),
-    )
+    before = f"{average_scores(runs, 'before'):.3f}"
+    difference = describe_difference(scores, others, clusters)
     for key in runs[0].get("details", ()):
         first, last = np.mean([one["details"][key] for one in runs], axis=0)
         name = key.removeprefix("accuracy_field/").removeprefix("completions/").removesuffix("/held_out")
