@@ -51,7 +51,7 @@ def join_run(service: Service, invitation: Invitation, confirmed: str = "") -> N
         service.open_endpoint(key, invitation.relay), invitation, did_from_public_key(public_key_of(key))
     )
     manifest = joiner.fetch_manifest()
-    if confirmed and (manifest.name, manifest.settings) != (invitation.name, confirmed):
+    if confirmed and not (manifest.name == invitation.name and _is_confirmed(manifest.settings, confirmed)):
         raise InvitationRejectedError("the run's settings have changed since they were confirmed; join again")
     agent = _open_agent(service, manifest.name, manifest.settings)
     if hash_run(manifest.name, agent.recipe.identity) != invitation.run:
@@ -117,6 +117,11 @@ def found_run(service: Service, body: bytes) -> bytes:
     return json.dumps(
         identity | {"number": agent.number, "cohort": agent.recipe.cohort, "addresses": addresses}
     ).encode()
+
+
+def _is_confirmed(settings: str, confirmed: str) -> bool:
+    """Return whether a manifest's JSON is the confirmed one, with or without its unused options."""
+    return settings == confirmed or settings == recipe_from_json(confirmed).to_portable_json()
 
 
 def _evaluate_start(agent: Agent) -> None:

@@ -360,6 +360,9 @@ def test_other_base_weights_are_rejected_at_the_join(task, folder):
             stack.callback(process.kill)
         run = start_run(recipe, folder / "run", folder / "0")
         request = {"invitation": str(run.invite(1, 1)), "recipe": recipe.to_json()}
+        longer = recipe.model_copy(update={"rounds": recipe.rounds + 1})
+        with pytest.raises(EdgeError, match="changed since they were confirmed"):
+            ask_device(device, request | {"recipe": longer.to_json()})
         original = (file := model / "model.safetensors").rename(folder / "original")
         save_file({name: 2 * weights for name, weights in load_file(original).items()}, file)
         with pytest.raises(EdgeError, match="other base weights"):
