@@ -60,7 +60,7 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
     is_control = all(task.origin == CONTROL for task in tasks)
     if is_control and best is not None and best.rows == rows:  # the start's criterion stays the bar
         criterion = min(criterion + CONTROL_TOLERANCE, best.criterion)
-    is_whitened = is_supervised and getattr(recipe.learner, "optimizer", "") == "whitened"
+    is_whitened = is_supervised and recipe.has_whitened_steps
     if is_whitened and best is not None and best.round and best.rows == rows:
         criterion = _tolerate_noise(criterion, best.criterion, len(tasks))
     has_feedback = (

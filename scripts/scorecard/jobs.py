@@ -87,6 +87,11 @@ def prepare_converted(job: str, data: Path, work: Path, reward: str = "") -> dic
     return {"data": work / f"{job}.jsonl", "test": work / f"{job}_test.jsonl", "reward": rewards}
 
 
+def prepare_reading(data: Path, work: Path) -> dict[str, Any]:
+    """Convert XQuAD to questions, with a reward for stating their facts."""
+    return prepare_converted("reading", data, work, reward="state_fact")
+
+
 def prepare_wikisql(data: Path, work: Path) -> dict[str, Any]:
     """Write four databases of unrelated tables, and questions about other tables."""
     subprocess.run([sys.executable, ROOT / "scripts/convert_wikisql.py", data], cwd=work, check=True)
@@ -185,10 +190,11 @@ JOBS = {
         JOINING | {SINGLE: (*JOINING[SINGLE], "learner.learning_rate=0.0007")},  # see docs/methods.md
         alternative=("linear tagger", tag_linearly),
     ),
-    "reading": Job(
-        "Facts, by a reward",
+    "reading": Job("Facts, by a reward", "xquad-en", prepare_reading, alternative=UNTRAINED),
+    "reading-granite": Job(
+        "Facts, by a reward, Granite-350M",
         "xquad-en",
-        partial(prepare_converted, "reading", reward="state_fact"),
+        partial(prepare_granite, prepare_reading),
         alternative=UNTRAINED,
     ),
     "wikisql": Job("Questions about one table", "wikisql", prepare_wikisql, alternative=PLAIN_GRANITE),

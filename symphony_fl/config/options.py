@@ -217,6 +217,11 @@ class Recipe(Options):
         return self.strategy if isinstance(self.strategy, CentralizedOptions) else CentralizedOptions()
 
     @property
+    def has_whitened_steps(self) -> bool:
+        """Whether the learner uses the `whitened` optimizer."""
+        return getattr(self.learner, "optimizer", "") == "whitened"
+
+    @property
     def density(self) -> float:
         """Fraction of parameters sent in the first round."""
         options = self.exchange.selection

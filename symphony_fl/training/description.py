@@ -50,7 +50,7 @@ def describe_plan(recipe: Recipe, model: TextModel, length: str, remarks: Sequen
         settings["self-play"] = "off"
     if warmup := getattr(learner, "warmup", 0):
         settings["step"] += f" after {counted(warmup, 'warm-up step')}"
-    if getattr(learner, "optimizer", "") == "whitened":
+    if recipe.has_whitened_steps:
         settings["step"] += ", whitened"
     if recipe.adapter.layers:
         settings["step"] += f", on the last {counted(recipe.adapter.layers, 'layer')}"

@@ -66,7 +66,7 @@ def choose_length(
     if is_default and get_source(recipe.tasks.rows[0]).is_generated:
         wanted = GENERATED_ROUNDS
     needed = count_needed_rounds(recipe)
-    if is_default and _is_whitened(recipe) and not minutes and wanted > max(MAX_DENSE_ROUNDS, needed):
+    if is_default and recipe.has_whitened_steps and not minutes and wanted > max(MAX_DENSE_ROUNDS, needed):
         wanted = max(MAX_DENSE_ROUNDS, needed)
         note = (
             f"a default run has at most {wanted} rounds, to limit its traffic; --epochs sets another length"
@@ -156,10 +156,10 @@ def count_needed_rounds(recipe: Recipe) -> int:
     rows = recipe.tasks.rows[0]
     needed = max(choose_scale(recipe).min_steps, get_source(rows).min_steps)
     if targets := getattr(recipe.learner, "supervised", 0):
-        per_label = WHITENED_TARGETS_PER_LABEL if _is_whitened(recipe) else TARGETS_PER_LABEL
+        per_label = WHITENED_TARGETS_PER_LABEL if recipe.has_whitened_steps else TARGETS_PER_LABEL
         wanted = per_label * len(rows.labels) / recipe.agents
         if rows.metric == "json" and not recipe.tasks.thinking:
-            epochs = WHITENED_JSON_EPOCHS if _is_whitened(recipe) else JSON_EPOCHS
+            epochs = WHITENED_JSON_EPOCHS if recipe.has_whitened_steps else JSON_EPOCHS
             wanted = epochs * max(
                 size * targets / count_targets(recipe, n) for n, size in enumerate(count_rows(recipe))
             )
@@ -188,10 +188,6 @@ def count_epoch_rounds(recipe: Recipe, sizes: Sequence[int]) -> float:
     if not count_draws(recipe):
         return 1
     return max(size / count_draws(recipe, agent) for agent, size in enumerate(sizes))
-
-
-def _is_whitened(recipe: Recipe) -> bool:
-    return getattr(recipe.learner, "optimizer", "") == "whitened"
 
 
 def _choose_interval(rounds: int, durations: Durations) -> int:

@@ -66,6 +66,7 @@ STAND_INS = {
     "banking77": partial(write_labels, count=77),
     "slurp": write_slots,
     "reading": write_facts,
+    "reading-granite": write_facts,
     "assistant": write_assistant,
     **dict.fromkeys(
         (name for name, job in JOBS.items() if job.dataset in ("spider", "wikisql", "defog")),
@@ -78,7 +79,8 @@ FITTED = {  # to the machine and the data
     "private": ("supervised", "max_new_tokens"),
     "private-grpo": ("prompts", "learning_rate", "max_new_tokens"),
     **dict.fromkeys(
-        ("snips", "snips-granite", "banking77", "slurp", "reading", "cohorts"), ("max_new_tokens",)
+        ("snips", "snips-granite", "banking77", "slurp", "reading", "reading-granite", "cohorts"),
+        ("max_new_tokens",),
     ),
 }
 

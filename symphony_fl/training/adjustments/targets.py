@@ -54,7 +54,7 @@ def choose_optimizer(facts: Facts, draft: Draft) -> Iterator[Choice]:
     if recipe.gossips and recipe.exchange.rule.name == "epidemic":
         choices += select_parts("text", "signs")
     whitened = draft.apply(choices)
-    if getattr(recipe.learner, "optimizer", "") == "whitened":
+    if recipe.has_whitened_steps:
         if whitened.departs("exchange.selection"):
             choices = select_parts("text", "whitened")
     elif not _suits_whitening(facts, draft) or whitened.departs(
