@@ -1,4 +1,4 @@
-"""The assistant job of docs/environments.md: people's requests from SNIPS (Coucke et al. 2018, CC0), and four apps.
+"""The assistant job of docs/methods.md: people's requests from SNIPS (Coucke et al. 2018, CC0), and four apps.
 
     python scripts/convert_assistant.py FOLDER
 
