@@ -28,7 +28,6 @@ MIN_ROUNDS = 14  # of a default run; one epoch of a small file is too few steps
 TARGETS_PER_LABEL = 50  # of all agents together
 WHITENED_TARGETS_PER_LABEL = 80  # those steps are cheaper
 JSON_EPOCHS = 3  # with fewer, a small model fills optional fields that should be left out
-WHITENED_JSON_EPOCHS = 2
 MAX_DENSE_ROUNDS = 36  # of a default run that sends every parameter: under 15 MB for four small agents
 GENERATED_ROUNDS = 100  # if the time allows; generated questions have no epoch
 VALIDATION_SHARE = 0.15  # of the training time, at most
@@ -159,8 +158,7 @@ def count_needed_rounds(recipe: Recipe) -> int:
         per_label = WHITENED_TARGETS_PER_LABEL if recipe.has_whitened_steps else TARGETS_PER_LABEL
         wanted = per_label * len(rows.labels) / recipe.agents
         if rows.metric == "json" and not recipe.tasks.thinking:
-            epochs = WHITENED_JSON_EPOCHS if recipe.has_whitened_steps else JSON_EPOCHS
-            wanted = epochs * max(
+            wanted = JSON_EPOCHS * max(
                 size * targets / count_targets(recipe, n) for n, size in enumerate(count_rows(recipe))
             )
         needed = max(needed, min(LARGE_STEPS, math.ceil(wanted / targets)))
