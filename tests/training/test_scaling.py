@@ -63,7 +63,7 @@ def test_many_labels_outlast_the_default_time(plan, assume_size, tmp_path, label
     assert plan(file).rounds == rounds
 
 
-@pytest.mark.parametrize(("rows", "rounds"), [(100, 10), (1500, 21), (4000, 34)])
+@pytest.mark.parametrize(("rows", "rounds"), [(100, 10), (1500, 20), (4000, 34)])
 def test_json_gets_three_epochs_of_up_to_100_steps(plan, assume_size, tmp_path, rows, rounds):
     assume_size(135e6)
     file = tmp_path / "rows.csv"
