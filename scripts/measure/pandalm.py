@@ -1,7 +1,7 @@
 """Compare DPO over gossip, and the judges, with a longer-is-better rule on PandaLM's human labels (Wang et al., 2023).
 
     python -m scripts.measure.pandalm testset-v1.json FOLDER dpo [--set KEY=VALUE]...
-    python -m scripts.measure.pandalm testset-v1.json FOLDER judges [--pairs N]
+    python -m scripts.measure.pandalm testset-v1.json FOLDER judges|panel [--pairs N] [--model NAME]
 
 A pair's label is the majority of its three annotators; ties and responses that are not text are dropped. Three tenths
 of the prompts are held out, by hash. A predicted tie counts half. Intervals are 95 % bootstrap intervals over prompts.
@@ -26,6 +26,7 @@ from symphony_fl.learning.feedback.measures import score_replies
 from symphony_fl.learning.feedback.records import Provenance
 from symphony_fl.learning.feedback.store import FeedbackStore
 from symphony_fl.learning.feedback.transfer import import_file
+from symphony_fl.learning.judges.collab_eval import CollabEval
 from symphony_fl.learning.judges.dual_evaluation import DEFAULT_RUBRIC, evaluate
 from symphony_fl.learning.judges.pairwise import SwappedJudge
 from symphony_fl.learning.judges.rubric import RubricJudge
@@ -37,6 +38,12 @@ from symphony_fl.training.plan import TrainRequest, plan_training
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 BASELINE = "longer is better"
+CRITERIA = {  # by judge of the panel
+    "correctness": "It answers the request correctly.",
+    "helpfulness": "It is more helpful and complete.",
+    "clarity": "It is clearer, and does not repeat itself.",
+}
+MARGINS = {"A": 1, "B": -1, "tie": 0}
 SETTINGS = [
     "agents=4",
     "rounds=6",
@@ -84,7 +91,7 @@ def import_pairs(file: Path) -> list[Preference]:
     return pairs
 
 
-def build_recipe(folder: Path, overrides: list[str]) -> Recipe:
+def build_recipe(folder: Path, model: str, overrides: list[str]) -> Recipe:
     """Use the defaults of `symphony train`. Its skill only supplies the prompt format: there are no task steps."""
     rows = {"prompt": "prompt", "answer": "chosen"}
     tasks = folder / "tasks.jsonl"
@@ -92,13 +99,15 @@ def build_recipe(folder: Path, overrides: list[str]) -> Recipe:
         "".join(json.dumps({"prompt": f"Say {n}.", "chosen": f"It is {n}."}) + "\n" for n in range(60))
     )
     settings = [*SETTINGS, "tasks.validation=0", f"feedback.source.path={folder / 'train.jsonl'}", *overrides]
-    return plan_training(TrainRequest([str(tasks)], MODEL, rows=rows, overrides=settings), lambda line: None)
+    return plan_training(TrainRequest([str(tasks)], model, rows=rows, overrides=settings), lambda line: None)
 
 
-def measure_dpo(folder: Path, pairs: list[Preference], overrides: list[str]) -> dict[str, list[float]]:
+def measure_dpo(
+    folder: Path, pairs: list[Preference], model: str, overrides: list[str]
+) -> dict[str, list[float]]:
     """Return each rule's margin for the chosen response, with the first agent's adapter."""
     if not (folder / "run").exists():
-        sf.run(build_recipe(folder, overrides), folder=folder / "run", in_process=True)
+        sf.run(build_recipe(folder, model, overrides), folder=folder / "run", in_process=True)
     run = FinishedRun(folder / "run")
     adapters = [run.policy(agent).get() for agent in run.agents]
     print(f"largest difference between the agents' adapters: {np.ptp(adapters, axis=0).max():.2g}")
@@ -120,27 +129,46 @@ def measure_dpo(folder: Path, pairs: list[Preference], overrides: list[str]) -> 
 
 
 class RecordingJudge(SwappedJudge):
-    """Keeps its latest verdicts, so that one dual evaluation also measures its pairwise half."""
+    """Keeps its latest verdicts, so that a dual evaluation or a panel also measures this judge alone."""
 
     def compare(self, pairs: list[Pair]) -> list[Comparison]:
         self.latest = super().compare(pairs)
         return self.latest
 
 
-def measure_judges(pairs: list[Preference]) -> dict[str, list[float]]:
-    """Return each judge's margin for the chosen response."""
-    policy = get_policy(MODEL, "none", "float32", "cpu", "lora", 1, 1.0, "all-linear")
+def load_voice(model: str) -> PolicyGeneration:
+    policy = get_policy(model, "none", "float32", "cpu", "lora", 1, 1.0, "all-linear")
     policy.set(np.zeros_like(policy.get()))
-    comparing, grading = (
-        RecordingJudge(PolicyGeneration(policy)),
-        RubricJudge(PolicyGeneration(policy), DEFAULT_RUBRIC),
-    )
+    return PolicyGeneration(policy)
+
+
+def measure_panel(pairs: list[Preference], model: str) -> dict[str, list[float]]:
+    """Return the margins of one judge per criterion, of their vote, and of their discussion."""
+    voice = load_voice(model)
+    judges = {name: RecordingJudge(voice, criterion) for name, criterion in CRITERIA.items()}
+    panel = CollabEval(list(judges.values()), SwappedJudge(voice))
+    margins: dict[str, list[float]] = {name: [] for name in (*judges, "vote", "CollabEval")}
+    for number, pair in enumerate(pairs, start=1):
+        (verdict,) = panel.compare([Pair(pair.prompt, pair.chosen, pair.rejected)])
+        for name, judge in judges.items():
+            margins[name].append(MARGINS[judge.latest[0].preferred])
+        margins["vote"].append(sum(margins[name][-1] for name in judges))
+        margins["CollabEval"].append(MARGINS[verdict.preferred])
+        print(f"{number} of {len(pairs)} pairs are judged", flush=True)
+    return margins
+
+
+def measure_judges(pairs: list[Preference], model: str) -> dict[str, list[float]]:
+    """Return each judge's margin for the chosen response."""
+    voice = load_voice(model)
+    comparing = RecordingJudge(voice)
+    grading = RubricJudge(voice, DEFAULT_RUBRIC)
     margins: dict[str, list[float]] = {"pairwise judge": [], "rubric judge": [], "dual evaluation": []}
     for pair in pairs:
         contents = evaluate(pair.prompt, [pair.chosen, pair.rejected], "", comparing, grading)
         grades = {content.completion: content.reward for content in contents if isinstance(content, Reward)}
         winners = [content.chosen for content in contents if isinstance(content, Preference)]
-        margins["pairwise judge"].append({"A": 1, "B": -1, "tie": 0}[comparing.latest[0].preferred])
+        margins["pairwise judge"].append(MARGINS[comparing.latest[0].preferred])
         margins["rubric judge"].append(grades[pair.chosen] - grades[pair.rejected])
         margins["dual evaluation"].append(winners.count(pair.chosen) - winners.count(pair.rejected))
     return margins
@@ -170,7 +198,8 @@ def main() -> None:
     )
     parser.add_argument("source", type=Path)
     parser.add_argument("folder", type=Path)
-    parser.add_argument("part", choices=["dpo", "judges"])
+    parser.add_argument("part", choices=["dpo", "judges", "panel"])
+    parser.add_argument("--model", default=MODEL)
     parser.add_argument("--pairs", type=int, help="Evaluate a random sample of the held-out pairs.")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="Recipe override.")
     options = parser.parse_args()
@@ -181,7 +210,12 @@ def main() -> None:
     pairs = import_pairs(folder / "test.jsonl")
     if options.pairs:
         pairs = random.Random(0).sample(pairs, options.pairs)
-    margins = measure_dpo(folder, pairs, options.set) if options.part == "dpo" else measure_judges(pairs)
+    if options.part == "dpo":
+        margins = measure_dpo(folder, pairs, options.model, options.set)
+    elif options.part == "judges":
+        margins = measure_judges(pairs, options.model)
+    else:
+        margins = measure_panel(pairs, options.model)
     (folder / f"{options.part}.json").write_text(json.dumps(margins))
     print_table(pairs, margins)
 

@@ -14,6 +14,7 @@ from zlib import crc32
 
 from scripts.measure import ROOT
 from scripts.scorecard.alternatives import answer_untrained, classify_linearly, tag_linearly, write_plain_sql
+from scripts.scorecard.gsm8k import FORMAT_ONLY, prepare_gsm8k
 from scripts.scorecard.records import SINGLE, Record
 from scripts.scorecard.tool_jobs import APPS_PROMPT, CONTROLS, HOME_PROMPT, prepare_apps, prepare_home
 
@@ -25,6 +26,7 @@ DATASETS = {  # by folder
     "banking77": "train.csv and test.csv of PolyAI-LDN/task-specific-datasets (Casanueva et al., 2020)",
     "slurp": "devel.jsonl, for training, and test.jsonl of pswietojanski/slurp (Bastianelli et al., 2020)",
     "xquad-en": "xquad.en.json of google-deepmind/xquad (Artetxe et al., 2020)",
+    "gsm8k": "train.jsonl and test.jsonl of openai/grade-school-math (Cobbe et al., 2021)",
     "wikisql": "wikisql.json.bz2 of jkkummerfeld/text2sql-data (Zhong et al., 2017; Finegan-Dollak et al., 2018), "
     "and all_csv/ of wenhuchen/Table-Fact-Checking (Chen et al., 2020)",
     "home": "requests.jsonl and more.jsonl: the sentences of tests/en in OHF-Voice/intents 2026.6.1 (CC BY 4.0) that "
@@ -195,6 +197,13 @@ JOBS = {
         "Facts, by a reward, Granite-350M",
         "xquad-en",
         partial(prepare_granite, prepare_reading),
+        alternative=UNTRAINED,
+    ),
+    "gsm8k-granite": Job(
+        "Word problems, by a reward, Granite-350M",
+        "gsm8k",
+        partial(prepare_granite, prepare_gsm8k),
+        {"only the format is rewarded": FORMAT_ONLY},
         alternative=UNTRAINED,
     ),
     "wikisql": Job("Questions about one table", "wikisql", prepare_wikisql, alternative=PLAIN_GRANITE),
