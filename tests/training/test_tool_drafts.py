@@ -11,12 +11,14 @@ from symphony_fl.learning.environments.tools import build_validator
 from symphony_fl.learning.prompts.short_calls import parse_calls
 from symphony_fl.sources.tools.chains import Link, Reference
 from symphony_fl.sources.tools.checks import find_fault
+from symphony_fl.sources.tools.decoys import add_decoys
 from symphony_fl.sources.tools.drafts import INCOMPLETE, UNSERVED, Draft, Drafter
 from symphony_fl.sources.tools.judge import Judge
 from symphony_fl.sources.tools.results import list_fields
 from symphony_fl.sources.tools.survey import survey_tools
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.sources.tools.values import Detail, draw_value
+from symphony_fl.sources.tools.variation import vary_words
 
 DOOR = Draft(
     "set_door",
@@ -94,6 +96,8 @@ def test_values_are_read_from_results(result, fields):
         (CHAIRS, "increase the chairs by three", ""),
         (CHAIRS, "add 30 chairs", "missing_value"),
         (CHAIRS, "add 3 or 4 chairs", "extra_value"),
+        (CHAIRS, "add 3 garden chairs", "extra_value"),  # it could be the note
+        (CHAIRS, "add 3 more chairs", ""),
         (CHAIRS, "3 chairs", "ambiguous"),
         (CHAIRS, "remove 3 chairs", "ambiguous"),
         (CHAIRS, "increase the chairs to 3", "ambiguous"),
@@ -139,3 +143,40 @@ def test_an_id_must_come_from_the_episode(trials, survey, used, is_right):
         Judge(trials, lambda: survey).accepts(transcript, wanted, [Reference(1, "book_id", 0, "id", "")])
         is is_right
     )
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "text", "fault"),
+    [
+        ("zoom", 5, "lower the zoom to 5", ""),
+        ("zoom", 5, "lower the zoom by 5", "ambiguous"),
+        ("zoom", 5, "set it to 5", "ambiguous"),
+        ("language", "French", "set it to French", ""),
+    ],
+)
+def test_a_setting_may_be_implied(name, value, text, fault):
+    tool = f"set_{name}"
+    signature = {"name": tool, "description": "", "parameters": {"properties": {name: {}}}}
+    assert (
+        find_fault(text, Draft(tool, tool, f"Set {name}", [Detail(name, value)]), {tool: signature}) == fault
+    )
+
+
+def test_varied_requests_stay_faithful(trials):
+    def vary(text, draft):
+        return {
+            vary_words(text, draft, trials.signatures, ["change_key"], random.Random(seed))
+            for seed in range(200)
+        }
+
+    doors = vary("set the attic door to shut", DOOR)
+    assert {"change the attic door to shut", "set attic to shut"} <= doors
+    assert not any(find_fault(text, DOOR, trials.signatures) for text in doors)
+    assert all(text.endswith("my chairs by 3") for text in vary("increase my chairs by 3", CHAIRS))
+
+
+def test_a_decoy_borrows_the_parameters_of_the_most_similar_tool(trials):
+    own = [trials.signatures[name] for name in ("add_chairs", "lend")]
+    offered = {tool["name"]: tool for tool in add_decoys(own, trials.signatures, random.Random(0))}
+    assert offered.keys() == {"add_chairs", "lend", "remove_chairs"}
+    assert offered["remove_chairs"]["parameters"] == own[0]["parameters"]

@@ -66,6 +66,22 @@ def test_a_plan_divides_the_tools_and_calls_none(model, monkeypatch):
     assert halves[0].isdisjoint(halves[1]) and halves[2].isdisjoint(halves[3])
 
 
+def test_an_agent_sees_only_the_names_of_other_tools(model, tmp_path):
+    tools = [
+        {"name": f"{verb}_bell", "description": f"{verb} the bell now."}
+        for verb in ("ring", "mute", "hang", "tune")
+    ]
+    recipe = plan_episodes(
+        model, [], *SMALL, "tasks.rows.writer=", agents=2, tools=save_schemas(tmp_path, tools)
+    )
+    own = build_row_skill(recipe, recipe.tasks.rows[0]).own_tools
+    tasks, _ = propose(recipe, tmp_path)
+    decoys = [tool for tool in tasks[0].example.offered if tool["name"] not in own]
+    assert len(decoys) == 2
+    assert "now" not in str(decoys)
+    assert {task.example.draft.tool for task in tasks} <= {*own, ""}
+
+
 def test_the_shared_reward_moves_requests_to_a_weak_tool(model, tmp_path):
     recipe = plan_episodes(model, [], "tasks.rows.partition=none", agents=2, tools=[LIBRARY])
     shared = {f"0.{level}": float(kind != "lend") for level, kind in enumerate(recipe.tasks.rows[0].kinds, 1)}
@@ -114,9 +130,12 @@ def test_the_proposer_gains_by_faithful_varied_and_sometimes_solved_requests():
 
 def test_an_episode_stops_once_it_can_be_judged(model, tmp_path):
     recipe = plan_episodes(model, [], *SMALL, "selfplay.unserved=0", tools=save_schemas(tmp_path, RING))
-    draft = propose(recipe, tmp_path)[0][0].example.draft
+    written = propose(recipe, tmp_path)[0][0].example
     skill = get_skill("bell")
-    tasks = [skill.build_task("Ring.", draft, ["ring"], has_reply=one) for one in (False, True, True)]
+    tasks = [
+        skill.build_task("Ring.", written.draft, written.offered, has_reply=one)
+        for one in (False, True, True)
+    ]
     reply = Turn("It has rung loudly.")
     texts = play_scripts(
         recipe, tasks, [[call("ring"), reply]] * 2 + [[call("ring"), call("ring"), reply]]

@@ -8,6 +8,7 @@ values.py     arguments from a schema; chains.py: a call after those that provid
 drafts.py     the subjects of requests, including those that need no call
 writing.py    the model's prompts for requests and for values
 checks.py     the faults of a request; words.py: the comparison of English words
+variation.py  edits of a written request; decoys.py: stand-ins for other members' tools
 judge.py      equal calls or equal effects
 proposer.py   a round's requests, and their rewards
 """

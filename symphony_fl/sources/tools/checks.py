@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from symphony_fl.learning.environments.tools import Signature
 from symphony_fl.sources.tools.drafts import INCOMPLETE, Draft
-from symphony_fl.sources.tools.values import Detail
+from symphony_fl.sources.tools.values import Detail, is_free_text, list_properties
 from symphony_fl.sources.tools.words import (
     DIRECTIONS,
     FILLERS,
@@ -23,6 +23,7 @@ from symphony_fl.sources.tools.words import (
 
 MAX_UNKNOWN_WORDS = 3  # that neither the tool nor the details explain
 _CODE = re.compile(r"[=_{}()<>\[\]|]|\b(action|details):", re.IGNORECASE)
+_NEUTRAL = find_concepts("off up more now new current another called named be will")
 _VAGUE = frozenset(("get", "set"))
 
 
@@ -45,11 +46,21 @@ def find_fault(request: str, draft: Draft, signatures: Mapping[str, Signature]) 
         if find_concepts(str(value)) - known and _contains(words, value):
             return "extra_value"
     known |= find_concepts(*(str(one.value) for one in draft.details))
-    unknown = find_concepts(*words) - known - VERB_CONCEPTS
-    if len(unknown) > (0 if draft.kind == INCOMPLETE else MAX_UNKNOWN_WORDS):
+    unknown = find_concepts(*words) - known - VERB_CONCEPTS - _NEUTRAL
+    if len(unknown) > (0 if _leaves_gap(draft, signatures[draft.tool]) else MAX_UNKNOWN_WORDS):
         return "extra_value"
     is_clear = _singles_out_tool(request, draft, signatures) and not _confuses_amount(rest, draft)
     return "" if is_clear else "ambiguous"
+
+
+def _leaves_gap(draft: Draft, signature: Signature) -> bool:
+    """Return whether an unknown word could be taken for a value that the draft omits."""
+    if draft.kind == INCOMPLETE:
+        return True
+    given = {name for call in draft.chain.calls for name in call["arguments"]}
+    given.update(one.name for one in draft.details)
+    schemas = list_properties(signature["parameters"])
+    return any(is_free_text(schema) and name not in given for name, schema in schemas.items())
 
 
 def _remove_texts(request: str, details: Sequence[Detail]) -> str | None:
@@ -121,7 +132,19 @@ def _confuses_amount(request: str, draft: Draft) -> bool:
     )
     if changes or "by" in split_words(draft.action):
         return bool(re.search(r"\bto \d", request))
-    return split_name(draft.tool)[:1] == ["set"] and bool(re.search(r"\bby \d", request))
+    return _sets_value(draft) and bool(re.search(r"\bby \d", request))
+
+
+def _sets_value(draft: Draft) -> bool:
+    return split_name(draft.tool)[:1] == ["set"]
+
+
+def _has_telling_value(draft: Draft) -> bool:
+    """Return whether a text implies the property that it sets, as "French" does for `set_language`."""
+    subject = split_name(draft.tool)[-1:]
+    return _sets_value(draft) and any(
+        isinstance(one.value, str) and [one.name] == subject for one in draft.details
+    )
 
 
 def _list_concepts(signature: Signature) -> set[str]:
@@ -133,8 +156,10 @@ def _singles_out_tool(request: str, draft: Draft, signatures: Mapping[str, Signa
     stated = find_concepts(request)
     own = _list_concepts(signatures[draft.tool])
     has_choice = any(one.choices for one in draft.details)
-    if not (stated & own) - _VAGUE:
+    if not (stated & own) - _VAGUE and not _has_telling_value(draft):
         return False
+    if _sets_value(draft) and re.search(r"\bto \d", request):  # "lower it to 5" names a level
+        stated -= RELATIVE
     if not has_choice and stated & RELATIVE != find_concepts(draft.tool, draft.action) & RELATIVE:
         return False
     names = {one.name for one in draft.details}

@@ -32,20 +32,20 @@ from symphony_fl.learning.selfplay.chat_writer import ChatWriter
 from symphony_fl.learning.skills import SkillError, Task
 from symphony_fl.learning.tasks.task_sampler import Sampler
 from symphony_fl.sources.tools.checks import find_fault
-from symphony_fl.sources.tools.drafts import Draft, Drafter
+from symphony_fl.sources.tools.decoys import add_decoys
+from symphony_fl.sources.tools.drafts import INCOMPLETE, UNSERVED, Draft
 from symphony_fl.sources.tools.skill import ToolSkill
-from symphony_fl.sources.tools.words import FILLERS, split_name, split_words
+from symphony_fl.sources.tools.variation import vary_case, vary_words
+from symphony_fl.sources.tools.words import split_words
 from symphony_fl.sources.tools.writing import (
     build_chat,
     count_request_tokens,
     write_requests,
 )
 
-TASKS_PER_DRAFT = 1.3  # expected of a group
+TASKS_PER_DRAFT = 1.6  # expected of a group
+TRAINED_GROUPS = 8  # per round; each costs as much as two of the solver's targets
 _P_REPLY = 0.15  # that a task's episodes continue to the reply, which costs nearly as much as the call
-_P_SHORTEN = 0.5
-_P_LOWER_CASE = 0.5
-_P_SENTENCE = 0.5  # of the others
 
 
 @dataclass
@@ -86,25 +86,28 @@ class RequestProposer:
         rng = random.Random(f"{self.seed} {round}")
         policy = gradient.policy
         skill = self.skill
-        offered = sorted(skill.load_survey().add_providers(set(skill.own_tools)))
-        rng.shuffle(offered)
+        own = sorted(skill.load_survey().add_providers(set(skill.own_tools)))
         kinds = [task.prompt for task in self.sampler.sample(self.count, round, 0)]
         if self.writer == "self":
             kinds = kinds[: 1 + int(self.count / TASKS_PER_DRAFT)]
         kinds = [*skill.list_declined(self.count, rng.random()), *kinds][: len(kinds)]
         with meter.clock("generate"):
             reserved = {_identify(task.prompt) for task in skill.write_tasks(policy, self.held_out)}
-            drafter = skill.build_drafter(policy, offered, rng)
+            drafter = skill.build_drafter(policy, own, rng)
             drafts = list(map(drafter.draw, kinds))
             written, rollout = self._write(gradient, drafts, rng)
         proposals = [
             Proposal(draft, text, find_fault(text, draft, drafter.signatures)) for draft, text in written
         ]
+        offered = add_decoys(
+            list(drafter.signatures.values()), set(skill.kinds) - {UNSERVED, INCOMPLETE}, rng
+        )
+        names = [tool["name"] for tool in offered]
         tasks = []
         chosen = self._select(proposals, drafts, reserved)
         for proposal in chosen:
-            text = _shorten(proposal, drafter, rng)
-            text = _vary_case(proposal.text if _identify(text) in reserved else text, rng)
+            text = vary_words(proposal.text, proposal.draft, drafter.signatures, names, rng)
+            text = vary_case(proposal.text if _identify(text) in reserved else text, rng)
             proposal.task = skill.build_task(text, proposal.draft, offered, has_reply=rng.random() < _P_REPLY)
             tasks.append(proposal.task)
         for one in proposals:
@@ -162,6 +165,10 @@ class RequestProposer:
         rates: Mapping[Task, float],
     ) -> list[Scored]:
         advantages = group_advantages(torch.tensor(compute_rewards(proposals, rates)).view(-1, self.group))
+        tried = {row // self.group for row, one in enumerate(proposals) if one.task and one.task in rates}
+        # Requests for no tool come first, and teach the writer least.
+        groups = sorted(range(len(advantages)), key=lambda group: (group in tried, group))
+        advantages[groups[:-TRAINED_GROUPS]] = 0
         return [Scored(rollout, gradient.digest(), advantages.flatten(), self.group, self.weight)]
 
 
@@ -184,26 +191,3 @@ def compute_rewards(proposals: Sequence[Proposal], rates: Mapping[Task, float]) 
 def _identify(request: str) -> str:
     """Return a request without case and punctuation."""
     return " ".join(split_words(request))
-
-
-def _shorten(proposal: Proposal, drafter: Drafter, rng: random.Random) -> str:
-    """Sometimes drop articles and words of the tool's description, which a writer repeats and a user does not."""
-    draft = proposal.draft
-    if not draft.tool or rng.random() >= _P_SHORTEN:
-        return proposal.text
-    spare = set(split_words(draft.action)[1:]) - FILLERS - set(split_name(draft.tool)) | {"a", "an", "the"}
-    words = proposal.text.split()
-    for index in reversed(range(len(words))):
-        shorter = words[:index] + words[index + 1 :]
-        if {"and", "or", "of"}.intersection(words[max(0, index - 1) : index + 2]):
-            continue
-        if words[index].lower() in spare and not find_fault(" ".join(shorter), draft, drafter.signatures):
-            words = shorter
-    return " ".join(words)
-
-
-def _vary_case(request: str, rng: random.Random) -> str:
-    """Return a request in lower case, as written, or as a sentence."""
-    if rng.random() < _P_LOWER_CASE:
-        return request.lower().rstrip(".?")
-    return request[:1].upper() + request[1:] if rng.random() < _P_SENTENCE else request

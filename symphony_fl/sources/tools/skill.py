@@ -50,7 +50,7 @@ class WrittenRequest(Example):
     """A request for a `draft`, which is shown with the tools `offered`. `last_turn` is that of its `Scenario`."""
 
     draft: Draft = field(kw_only=True)
-    offered: Sequence[str] = field(kw_only=True)
+    offered: Sequence[Signature] = field(kw_only=True)
     last_turn: int = field(kw_only=True)
 
 
@@ -148,7 +148,9 @@ class ToolSkill(EnvironmentSkill):
             survey.written[policy.base.digest] = write_values(policy, trials.signatures, survey.origins)
         return Drafter(trials, {**survey.origins, **survey.written[policy.base.digest]}, tools, rng)
 
-    def build_task(self, request: str, draft: Draft, offered: Sequence[str], *, has_reply: bool) -> Task:
+    def build_task(
+        self, request: str, draft: Draft, offered: Sequence[Signature], *, has_reply: bool
+    ) -> Task:
         """Return the task of a written request. Without `has_reply`, its episodes end after the calls."""
         chain = draft.chain
         turns: list[dict[str, Any]] = []
@@ -173,10 +175,7 @@ class ToolSkill(EnvironmentSkill):
         return Task(self.name, request, answer, self._find_level(draft.kind), example=example)
 
     def select_tools(self, task: Task, signatures: list[Signature]) -> list[Signature]:
-        if not isinstance(task.example, WrittenRequest):
-            return signatures
-        by_name = {tool["name"]: tool for tool in signatures}
-        return [by_name[name] for name in task.example.offered]
+        return list(task.example.offered) if isinstance(task.example, WrittenRequest) else signatures
 
     def render(self, form: TaskForm, base: Any, task: Task, history: Sequence[tuple[str, str]]) -> Prompt:
         from symphony_fl.learning.prompts.tool_formats import Turn
@@ -225,7 +224,8 @@ def _write_held_out(skill: ToolSkill, policy: Policy, kinds: tuple[str, ...]) ->
     drafter = skill.build_drafter(policy, skill.tool_names, rng)
     drafts = list(map(drafter.draw, kinds))
     pairs = zip(write_untrained(policy, drafter, drafts, rng), drafts, strict=True)
-    return [skill.build_task(text, draft, skill.tool_names, has_reply=True) for text, draft in pairs]
+    offered = list(drafter.signatures.values())
+    return [skill.build_task(text, draft, offered, has_reply=True) for text, draft in pairs]
 
 
 @lru_cache(maxsize=64)

@@ -28,6 +28,7 @@ from symphony_fl.sources.environments.source import (
     load_format,
 )
 from symphony_fl.sources.environments.tasks import MAX_KINDS
+from symphony_fl.sources.tools.decoys import MAX_DECOYS
 from symphony_fl.sources.tools.drafts import INCOMPLETE, UNSERVED
 from symphony_fl.sources.tools.skill import ToolSkill
 from symphony_fl.training.choices import ExplainedValues
@@ -203,7 +204,7 @@ class Tools(Environments):
     def adjust_costs(self, recipe: Recipe, costs: Costs) -> Costs:
         skill = _build_skill(recipe)
         return costs._replace(
-            prefix=costs.prefix * len(skill.own_tools) / len(skill.tool_names),
+            prefix=costs.prefix * min(1, (len(skill.own_tools) + MAX_DECOYS) / len(skill.tool_names)),
             prompt=REQUEST_TOKENS + CALL_TOKENS,
             completion=DISTINCT_TOKENS,
             longest=2 * CALL_TOKENS,

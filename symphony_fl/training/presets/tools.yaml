@@ -61,7 +61,7 @@ requests:
   values:
     selfplay.name: requests
     learner.steps: 2
-    learner.supervised: 16
+    learner.supervised: 24
     learner.learning_rate: 0.0018
     learner.warmup: 3
     learner.temperature: 0.9

@@ -1,0 +1,111 @@
+"""Edits that bring a written request closer to people's: another verb, fewer words, another case.
+
+A writer repeats the tool's description, and a user does not. An edit is kept only if it passes `checks.py`.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterable, Mapping
+
+from symphony_fl.learning.environments.tools import Signature
+from symphony_fl.sources.tools.checks import find_fault
+from symphony_fl.sources.tools.drafts import Draft
+from symphony_fl.sources.tools.words import (
+    FILLERS,
+    READING,
+    RELATIVE,
+    find_concepts,
+    list_synonyms,
+    split_name,
+    split_words,
+)
+
+Check = Callable[[list[str]], bool]
+
+_P_OTHER_VERB = 0.35
+_P_SHORTEN = 0.6
+_P_TERSE = 0.3  # that a shortened request also loses a given word of the tool's name
+_P_LOWER_CASE = 0.5
+_P_SENTENCE = 0.5  # of the others
+_MISLEADING_WEIGHT = 6  # of a verb in another tool's name
+_LEVEL_VERBS = ("raise", "lower", "increase", "decrease")  # as in "lower it to 5"
+_ARTICLES = frozenset(("a", "an", "the"))
+_JOINTS = frozenset(("and", "or", "of", "in"))  # which need their neighbours
+
+
+def vary_words(
+    request: str,
+    draft: Draft,
+    signatures: Mapping[str, Signature],
+    offered: Iterable[str],
+    rng: random.Random,
+) -> str:
+    """Return a request, sometimes with another verb or fewer words. `offered` names the tools of its prompt."""
+    if not draft.tool:
+        return request
+
+    def is_faithful(words: list[str]) -> bool:
+        return not find_fault(" ".join(words), draft, signatures)
+
+    words = request.split()
+    if rng.random() < _P_OTHER_VERB:
+        misleading = {word for name in offered for word in split_name(name)} - set(split_name(draft.tool))
+        words = _replace_verb(words, misleading, is_faithful, rng)
+    if rng.random() < _P_SHORTEN:
+        spare = set(split_words(draft.action)[1:]) - FILLERS - set(split_name(draft.tool))
+        required = signatures[draft.tool]["parameters"].get("required", ())
+        if any(
+            isinstance(one.value, str) and one.name in required for one in draft.details
+        ):  # an object remains
+            spare.update(word for word in split_name(draft.tool) if rng.random() < _P_TERSE)
+        spare.update(word for word in sorted(_ARTICLES) if rng.random() < _P_SHORTEN)
+        words = _drop_words(words, spare, is_faithful)
+    return " ".join(words)
+
+
+def vary_case(request: str, rng: random.Random) -> str:
+    """Return a request in lower case, as written, or as a sentence."""
+    if rng.random() < _P_LOWER_CASE:
+        return request.lower().rstrip(".?")
+    return request[:1].upper() + request[1:] if rng.random() < _P_SENTENCE else request
+
+
+def _replace_verb(
+    words: list[str], misleading: set[str], is_faithful: Check, rng: random.Random
+) -> list[str]:
+    """Replace the first verb that changes something with a synonym."""
+    for index, word in enumerate(map(str.lower, words)):
+        verbs = list_synonyms(word)
+        if word not in verbs or verbs[0] in READING:
+            continue
+        if (
+            verbs[0] == "set"
+            and not find_concepts(*words) & RELATIVE
+            and any(map(str.isdecimal, "".join(words)))
+        ):
+            verbs += _LEVEL_VERBS
+        edits = {verb: [*words[:index], verb, *words[index + 1 :]] for verb in verbs}
+        if valid := [verb for verb, edit in edits.items() if is_faithful(edit)]:
+            weights = [_MISLEADING_WEIGHT if verb in misleading else 1 for verb in valid]
+            return edits[rng.choices(valid, weights)[0]]
+    return words
+
+
+def _drop_words(words: list[str], spare: set[str], is_faithful: Check) -> list[str]:
+    """Drop each spare word that the request does not need."""
+    for index in reversed(range(len(words))):
+        word = words[index].lower()
+        if word not in _ARTICLES and _holds_phrase(words, index):
+            continue
+        shorter = words[:index] + words[index + 1 :]
+        if word in spare and is_faithful(shorter):
+            words = shorter
+    return words
+
+
+def _holds_phrase(words: list[str], index: int) -> bool:
+    """Return whether a word is a number's unit, an article's noun, or near a word that needs it."""
+    before, _, after = ["", *map(str.lower, words), ""][index : index + 3]
+    is_noun = before in FILLERS and (after in FILLERS or not after[:1].isalpha())
+    return before.isdecimal() or is_noun or bool(_JOINTS.intersection(words[max(0, index - 2) : index + 2]))
