@@ -82,6 +82,17 @@ def test_an_agent_sees_only_the_names_of_other_tools(model, tmp_path):
     assert {task.example.draft.tool for task in tasks} <= {*own, ""}
 
 
+def test_a_first_round_covers_the_tools_evenly(model, tmp_path):
+    tools = save_schemas(tmp_path, [{"name": f"ring_{name}"} for name in "bcdefghj"])
+    (test := tmp_path / "test.csv").write_text("request,tool\nChime!,ring_b\n")
+    recipe = plan_episodes(
+        model, [], "tasks.rows.writer=", "selfplay.incomplete=0", tools=tools, test=str(test)
+    )
+    counts = Counter(task.example.draft.tool for task in propose(recipe, tmp_path)[0])
+    assert len(counts) == 9  # with the requests for no tool
+    assert 4 <= min(counts.values()) <= max(counts.values()) <= 7
+
+
 def test_the_shared_reward_moves_requests_to_a_weak_tool(model, tmp_path):
     recipe = plan_episodes(model, [], "tasks.rows.partition=none", agents=2, tools=[LIBRARY])
     shared = {f"0.{level}": float(kind != "lend") for level, kind in enumerate(recipe.tasks.rows[0].kinds, 1)}

@@ -44,6 +44,7 @@ from symphony_fl.sources.tools.writing import (
 )
 
 TASKS_PER_DRAFT = 1.6  # expected of a group
+OVERSAMPLING = 16  # draws of the curriculum for each draft
 TRAINED_GROUPS = 8  # per round; each costs as much as two of the solver's targets
 _P_REPLY = 0.15  # that a task's episodes continue to the reply, which costs nearly as much as the call
 
@@ -87,10 +88,7 @@ class RequestProposer:
         policy = gradient.policy
         skill = self.skill
         own = sorted(skill.load_survey().add_providers(set(skill.own_tools)))
-        kinds = [task.prompt for task in self.sampler.sample(self.count, round, 0)]
-        if self.writer == "self":
-            kinds = kinds[: 1 + int(self.count / TASKS_PER_DRAFT)]
-        kinds = [*skill.list_declined(self.count, rng.random()), *kinds][: len(kinds)]
+        kinds = self._draw_kinds(round, rng)
         with meter.clock("generate"):
             reserved = {_identify(task.prompt) for task in skill.write_tasks(policy, self.held_out)}
             drafter = skill.build_drafter(policy, own, rng)
@@ -118,6 +116,16 @@ class RequestProposer:
         if rollout is None or not self.weight:
             return tasks, []
         return tasks, [partial(self._score, gradient, rollout, proposals)]
+
+    def _draw_kinds(self, round: int, rng: random.Random) -> list[str]:
+        """Return the drafts' kinds, in the curriculum's proportions. A chance surplus would bias a step to one tool."""
+        count = (
+            min(self.count, 1 + int(self.count / TASKS_PER_DRAFT)) if self.writer == "self" else self.count
+        )
+        declined = self.skill.list_declined(self.count, rng.random())[:count]
+        drawn = self.sampler.sample(OVERSAMPLING * (count - len(declined)), round, 0)
+        tools = sorted(task.prompt for task in drawn)[rng.randrange(OVERSAMPLING) :: OVERSAMPLING]
+        return declined + rng.sample(tools, len(tools))
 
     def _write(
         self, gradient: PolicyGradient, drafts: Sequence[Draft], rng: random.Random
