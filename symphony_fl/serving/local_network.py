@@ -26,7 +26,9 @@ from symphony_fl.learning.generation import Generate, Generated
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.policy_generation import PolicyGeneration
 from symphony_fl.learning.prompts.guidance import Experts
+from symphony_fl.learning.skills import Task
 from symphony_fl.learning.skills.base import Stop
+from symphony_fl.learning.tasks.task_sampler import write_held_out
 from symphony_fl.requests.payload import read_question
 from symphony_fl.serving.confidence import read_curve
 from symphony_fl.serving.finished_run import FinishedRun
@@ -260,6 +262,11 @@ class LocalNetwork:
         self.seconds_worked += took
         for work, answer in zip(works, answers, strict=True):
             self._network.complete(did, work, Solved(0.0, answer or b"", digest, done=answer is not None))
+
+    def write_tasks(self, did: str, tasks: Sequence[Task]) -> list[Task]:
+        """Complete the held-out tasks that this agent's base model has to word."""
+        with self._lock:
+            return write_held_out(self._model(did)[0], tasks)
 
     def voice(self, did: str) -> Generate:
         """Return a generation function for this agent, such as for a judge. It shares the model's lock."""

@@ -79,6 +79,7 @@ class Panels:
             tasks = held_out([skill], min(self._counts[skill], QUESTIONS), options.held_out_seed)
             if len(tasks) > QUESTIONS:  # a test file comes whole, and may be sorted by label
                 tasks = Random(options.held_out_seed).sample(tasks, QUESTIONS)
+            tasks = self._network.write_tasks(did, tasks)
             self._passed[did, skill] = passes(self._judge(did), get_skill(skill), tasks)
         return self._passed[did, skill]
 

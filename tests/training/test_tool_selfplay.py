@@ -14,7 +14,7 @@ from in_this_process import play
 
 import symphony_fl as sf
 from scripts.measure import ROOT
-from symphony_fl.build.components import build_row_skill
+from symphony_fl.build.components import build_row_skill, held_out_tasks
 from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_policy
 from symphony_fl.cli.main import main
 from symphony_fl.config.allowed import Allowed
@@ -23,6 +23,8 @@ from symphony_fl.learning.environments.toolkit import load_toolkit
 from symphony_fl.learning.prompts.tool_formats import Turn
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.skills import Task, get_skill
+from symphony_fl.serving.finished_run import FinishedRun
+from symphony_fl.serving.local_network import LocalNetwork
 from symphony_fl.sources.tools.drafts import Draft
 from symphony_fl.sources.tools.proposer import Proposal, compute_rewards
 from symphony_fl.sources.tools.survey import survey_tools
@@ -215,5 +217,8 @@ def test_a_run_reports_its_requests_and_exports(model, tmp_path):
     assert all(
         text in page for text in ("Proposals by round", "Success by tool", "ring that bell", "own requests")
     )
+    network = LocalNetwork(FinishedRun(run))
+    written = network.write_tasks(network.run.agents[0].did, held_out_tasks(network.run.recipe))
+    assert ["ring" in task.answer for task in written] == [True] * 3
     assert main(["export", "--run", str(run), "--to", str(tmp_path / "export")]) == 0
     assert sf.load(tmp_path / "export", tools=tools)("Hello").completion == "reply: ring that bell"
