@@ -106,9 +106,11 @@ def measure_dpo(
     folder: Path, pairs: list[Preference], model: str, overrides: list[str]
 ) -> dict[str, list[float]]:
     """Return each rule's margin for the chosen response, with the first agent's adapter."""
-    if not (folder / "run").exists():
-        sf.run(build_recipe(folder, model, overrides), folder=folder / "run", in_process=True)
-    run = FinishedRun(folder / "run")
+    settings = hashlib.sha256(json.dumps([model, *overrides]).encode()).hexdigest()[:8]
+    run_folder = folder / f"run-{settings}"
+    if not run_folder.exists():
+        sf.run(build_recipe(folder, model, overrides), folder=run_folder, in_process=True)
+    run = FinishedRun(run_folder)
     adapters = [run.policy(agent).get() for agent in run.agents]
     print(f"largest difference between the agents' adapters: {np.ptp(adapters, axis=0).max():.2g}")
     policy, form = run.policy(run.agents[0]), task_form(run.recipe)
