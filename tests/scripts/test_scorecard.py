@@ -62,7 +62,15 @@ def write_facts(folder):
     return folder / "rows.csv", {"rewards": [f"{ROOT}/scripts/convert_jobs.py:state_fact"]}
 
 
+def write_tools(folder):
+    (folder / "tools.json").write_text(json.dumps([{"name": "ring"}]))
+    return None, {"tools": [str(folder / "tools.json")]}
+
+
 STAND_INS = {
+    "home": write_tools,
+    "apps": write_tools,
+    "gsm8k-granite": write_facts,
     "banking77": partial(write_labels, count=77),
     "slurp": write_slots,
     "reading": write_facts,
@@ -88,7 +96,7 @@ FITTED = {  # to the machine and the data
 @pytest.mark.parametrize("job", sorted({record["job"] for record in RECORDS if "settings" in record}))
 def test_the_recorded_settings_are_the_planned_ones(job, tmp_path, monkeypatch):
     """If this fails, delete the job's records and run it again."""
-    scale, layers = (0.02, 28) if job.endswith("-granite") else (0.19, 30)
+    scale, layers = (0.02, 28) if job.endswith("-granite") or JOBS[job].is_by_tool else (0.19, 30)
     monkeypatch.setattr("symphony_fl.training.scaling.read_weight_scale", lambda *_: scale)
     monkeypatch.setattr(
         "symphony_fl.training.adjustments.targets.read_model_shape", lambda _: SimpleNamespace(layers=layers)
@@ -96,7 +104,8 @@ def test_the_recorded_settings_are_the_planned_ones(job, tmp_path, monkeypatch):
     file, rows = STAND_INS[job](tmp_path)
     model = save_chat_model(tmp_path / "model", "smollm2")
     options = [one for one in JOBS[job].options if not one.startswith("cohorts.")]  # here, there is one model
-    request = TrainRequest([str(file)], model, rows=rows, overrides=["tasks.held_out=4", *options])
+    files = [str(file)] if file else []
+    request = TrainRequest(files, model, rows=rows, overrides=["tasks.held_out=4", *options])
     planned = select_settings(plan_training(request, lambda line: None))
     fill_added_options(Recipe, planned)
     for record in RECORDS:

@@ -26,7 +26,7 @@ from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.serving.local_network import LocalNetwork
 from symphony_fl.sources.tools.drafts import Draft
-from symphony_fl.sources.tools.proposer import Proposal, compute_rewards
+from symphony_fl.sources.tools.proposer import TRAINED_GROUPS, Proposal, compute_rewards
 from symphony_fl.sources.tools.survey import survey_tools
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.training.plan import TrainRequest
@@ -141,6 +141,17 @@ def test_the_proposer_gains_by_faithful_varied_and_sometimes_solved_requests():
     assert compute_rewards(proposals, rates) == [2, 1.5, 1, 1, 0]
 
 
+def test_the_proposer_trains_on_a_bounded_number_of_groups(model, tmp_path, monkeypatch):
+    monkeypatch.setattr(
+        "symphony_fl.sources.tools.proposer.compute_rewards",
+        lambda proposals, rates: list(map(float, range(len(proposals)))),
+    )
+    recipe = plan_episodes(model, [], "tasks.held_out=3", tools=save_schemas(tmp_path, RING))
+    (score,) = propose(recipe, tmp_path)[1]
+    groups = score({})[0].advantages.view(-1, recipe.selfplay.group)
+    assert groups.any(dim=1).sum() == TRAINED_GROUPS < len(groups)
+
+
 def test_an_episode_stops_once_it_can_be_judged(model, tmp_path):
     recipe = plan_episodes(model, [], *SMALL, "selfplay.unserved=0", tools=save_schemas(tmp_path, RING))
     written = propose(recipe, tmp_path)[0][0].example
@@ -177,9 +188,9 @@ def test_a_bad_schema_is_named(model, tmp_path):
 
 
 def test_a_member_needs_only_its_tools(model):
-    recipe, bindings = plan_shared_task(
-        TrainRequest([], model, 2, rows={"tools": [LIBRARY]}), lambda line: None
-    )
+    lines = []
+    recipe, bindings = plan_shared_task(TrainRequest([], model, 2, rows={"tools": [LIBRARY]}), lines.append)
+    assert "A WRITTEN REQUEST" in "".join(lines)
     Allowed(models=(model,), bindings=bindings).check(recipe)
     assert bindings.tools == {"library_tools": [LIBRARY]}
     assert "Emma" not in recipe.model_dump_json()

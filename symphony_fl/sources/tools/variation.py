@@ -55,9 +55,8 @@ def vary_words(
     if rng.random() < _P_SHORTEN:
         spare = set(split_words(draft.action)[1:]) - FILLERS - set(split_name(draft.tool))
         required = signatures[draft.tool]["parameters"].get("required", ())
-        if any(
-            isinstance(one.value, str) and one.name in required for one in draft.details
-        ):  # an object remains
+        has_object = any(isinstance(one.value, str) and one.name in required for one in draft.details)
+        if has_object:
             spare.update(word for word in split_name(draft.tool) if rng.random() < _P_TERSE)
         spare.update(word for word in sorted(_ARTICLES) if rng.random() < _P_SHORTEN)
         words = _drop_words(words, spare, is_faithful)
@@ -79,11 +78,8 @@ def _replace_verb(
         verbs = list_synonyms(word)
         if word not in verbs or verbs[0] in READING:
             continue
-        if (
-            verbs[0] == "set"
-            and not find_concepts(*words) & RELATIVE
-            and any(map(str.isdecimal, "".join(words)))
-        ):
+        has_number = any(map(str.isdecimal, "".join(words)))
+        if verbs[0] == "set" and has_number and not find_concepts(*words) & RELATIVE:
             verbs += _LEVEL_VERBS
         edits = {verb: [*words[:index], verb, *words[index + 1 :]] for verb in verbs}
         if valid := [verb for verb, edit in edits.items() if is_faithful(edit)]:
