@@ -198,6 +198,9 @@ def _summarize_learning(recipe: Recipe, history: History) -> dict[str, Any]:
         for name in dict.fromkeys(name for metrics in final for name in metrics if name.startswith(prefix)):
             mean = fmean(metrics[name] for metrics in final if name in metrics)
             summary.setdefault(key, {})[name.removeprefix(prefix)] = mean
+    for name in summary.get("fields", ()):
+        if (start := history.mean("evaluate", f"accuracy_field/{name}", 0).get(0)) is not None:
+            summary.setdefault("fields_before", {})[name] = start
     return summary
 
 

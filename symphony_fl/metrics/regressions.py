@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from symphony_fl.errors import printable
 from symphony_fl.metrics.baselines import list_baseline_warnings
 from symphony_fl.metrics.cohorts import list_cohort_warnings
 from symphony_fl.metrics.privacy import list_privacy_warnings
 
 SIGNIFICANCE = 0.05  # of one agent's loss, which the mean over the agents can hide
+MIN_FIELD_LOSS = 0.1  # a field or tool has few rows, so smaller changes are common
+MAX_NAMED_FIELDS = 3
 
 
 def describe_regressions(result: Mapping[str, Any]) -> list[str]:
@@ -33,6 +36,7 @@ def describe_regressions(result: Mapping[str, Any]) -> list[str]:
         n for n, rows in paired.items() if rows["lost"] > rows["gained"] and rows["p_value"] < SIGNIFICANCE
     ]:
         lines.append(f"worse than at the start: agent {', '.join(worse)} solves fewer held-out tasks")
+    lines += _list_field_warnings(result)
     if missed := result.get("missed_rounds"):
         lines.append(
             f"agent {', '.join(missed)} reported no training in {'up to ' * (len(missed) > 1)}"
@@ -57,3 +61,21 @@ def describe_regressions(result: Mapping[str, Any]) -> list[str]:
     return (
         lines + list_baseline_warnings(result) + list_cohort_warnings(result) + list_privacy_warnings(result)
     )
+
+
+def _list_field_warnings(result: Mapping[str, Any]) -> list[str]:
+    """Return a warning about the fields or tools whose score fell, which the mean can hide."""
+    before = result.get("fields_before", {})
+    after = result.get("fields", {})
+    losses = {name: round(before[name] - after[name], 3) for name in after if name in before}
+    names = [name for name, loss in losses.items() if loss >= MIN_FIELD_LOSS]
+    if not names:
+        return []
+    names.sort(key=lambda name: -losses[name])
+    parts = [
+        f"{printable(name, 80)} fell from {before[name]:.2f} to {after[name]:.2f}"
+        for name in names[:MAX_NAMED_FIELDS]
+    ]
+    if len(names) > len(parts):
+        parts.append(f"and {len(names) - len(parts)} more")
+    return [f"worse than at the start: {', '.join(parts)}"]

@@ -97,3 +97,16 @@ def test_earlier_rows_with_a_system_message_get_the_new_template(plan, tmp_path)
     earlier, later = plan(file, template="a or b: {text}"), plan(file, template="a, b or c: {text}")
     task = _reframe(held_out_tasks(earlier)[0], earlier, later)
     assert task.example.messages[-1]["content"] == f"a, b or c: {task.example.columns['text']}"
+
+
+def test_tools_that_got_worse_are_named_although_the_mean_rose():
+    result = {
+        "accuracy_before": 0.5,
+        "accuracy_after": 0.8,
+        "fields": {"a": 0.9, "b": 0.5, "c": 0.7, "d": 0.6, "e": 0.95, "new": 0.0},
+    }
+    assert describe_regressions(result) == []  # as stored by 0.4
+    assert describe_regressions(result | {"fields_before": dict.fromkeys("abcde", 1.0)}) == [
+        "worse than at the start: b fell from 1.00 to 0.50, d fell from 1.00 to 0.60, "
+        "c fell from 1.00 to 0.70, and 1 more"
+    ]
