@@ -30,11 +30,10 @@ def list_input_columns(skill: TextSkill | None) -> tuple[str, ...]:
         return ()
     if skill.reads_source:
         return (skill.prompt or "question",)
-    return tuple(
-        dict.fromkeys(
-            parse_template(skill.template).fields if skill.template else filter(None, [skill.prompt])
-        )
-    )
+    if skill.template:
+        return tuple(dict.fromkeys(parse_template(skill.template).fields))
+    column = skill.prompt or skill.input_column
+    return (column,) if column else ()
 
 
 class RowRenderer:

@@ -223,6 +223,7 @@ def test_a_run_reports_its_requests_and_exports(model, tmp_path):
     result = play(plan_episodes(model, [], *options, agents=2, tools=tools), run := tmp_path / "run")
     assert "own requests" in result["scope"]
     assert "ring" in result["fields"]
+    assert result["fields_before"] == {"ring": 0.0}
     assert main(["report", "--run", str(run)]) == 0
     page = (run / "report.html").read_text()
     assert all(
@@ -231,5 +232,10 @@ def test_a_run_reports_its_requests_and_exports(model, tmp_path):
     network = LocalNetwork(FinishedRun(run))
     written = network.write_tasks(network.run.agents[0].did, held_out_tasks(network.run.recipe))
     assert ["ring" in task.answer for task in written] == [True] * 3
+    for number, text in enumerate(("request,tool\nHello,ring\n", "text\nHello\n")):
+        (inputs := tmp_path / "inputs.csv").write_text(text)
+        answers = tmp_path / f"answers{number}.csv"
+        assert main(["predict", str(inputs), "--run", str(run), "--to", str(answers)]) == 0
+        assert "ring that bell" in answers.read_text()
     assert main(["export", "--run", str(run), "--to", str(tmp_path / "export")]) == 0
     assert sf.load(tmp_path / "export", tools=tools)("Hello").completion == "reply: ring that bell"

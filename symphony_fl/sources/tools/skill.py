@@ -61,6 +61,7 @@ class ToolSkill(EnvironmentSkill):
     unserved: float = 0.0
     incomplete: float = 0.0
     fixed_options: ClassVar[tuple[str, ...]] = ("stop", "metric", "rewards", "template")
+    input_column: ClassVar[str] = "request"
     held_out_note: ClassVar[str] = "scoring requests that the untrained model wrote; name DATA for real ones"
 
     @property

@@ -112,6 +112,7 @@ class PromptAnswer:
     reads_source: ClassVar[bool] = False  # a request's prompt and answer show the agent's private data
     runs_tools: ClassVar[bool] = False  # a completion is the transcript of an episode
     fixed_options: ClassVar[tuple[str, ...]] = ()  # that `symphony eval` cannot change
+    input_column: ClassVar[str] = ""  # of new inputs, if the run names none
     held_out_note: ClassVar[str] = ""  # about the evaluation without test data
     level_column: ClassVar[str] = ""  # by which partitions are reported; empty: the answer
 
