@@ -81,7 +81,7 @@ def render_row(label: str, run: Record, default: Record) -> str:
 
 def _describe_holders(run: Record) -> str:
     """Return the scores on an agent's own tools and on the others, if each agent has its own adapter."""
-    if len(run["after"]) != len(run["held"]):
+    if len(run["held"]) == 1 or len(run["after"]) != len(run["held"]):
         return ""
     scores: dict[bool, list[float]] = {True: [], False: []}
     for bits, held in zip(run["after"], run["held"], strict=True):

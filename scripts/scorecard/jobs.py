@@ -15,7 +15,7 @@ from zlib import crc32
 from scripts.measure import ROOT
 from scripts.scorecard.alternatives import answer_untrained, classify_linearly, tag_linearly, write_plain_sql
 from scripts.scorecard.gsm8k import FORMAT_ONLY, prepare_gsm8k
-from scripts.scorecard.records import SINGLE, Record
+from scripts.scorecard.records import POOLED, SINGLE, Record
 from scripts.scorecard.tool_jobs import APPS_PROMPT, CONTROLS, HOME_PROMPT, prepare_apps, prepare_home
 
 MODEL, LARGER = (f"HuggingFaceTB/SmolLM2-{size}-Instruct" for size in ("135M", "1.7B"))
@@ -154,7 +154,7 @@ ALONE = (
 )
 JOINING = {  # the pooled learner takes the steps of all four agents
     SINGLE: ("agents=1", "tasks.validation=0"),
-    "one pooled learner": ("agents=1", "tasks.validation=0", "learner.steps=12"),
+    POOLED: ("agents=1", "tasks.validation=0", "learner.steps=12"),
 }
 JOBS = {
     "snips": Job(
@@ -207,7 +207,13 @@ JOBS = {
         alternative=UNTRAINED,
     ),
     "wikisql": Job("Questions about one table", "wikisql", prepare_wikisql, alternative=PLAIN_GRANITE),
-    "spider": Job("Questions about several tables", "spider", prepare_spider, alternative=PLAIN_GRANITE),
+    "spider": Job(
+        "Questions about several tables",
+        "spider",
+        prepare_spider,
+        {"isolated": ("strategy=isolated", "tasks.validation=0"), POOLED: JOINING[POOLED]},
+        alternative=PLAIN_GRANITE,
+    ),
     "spider-granite": Job(
         "Several tables, Granite-350M",
         "spider",

@@ -10,6 +10,7 @@ from matplotlib.figure import Figure
 
 from scripts.measure.paired import compute_margin, describe_difference
 from scripts.scorecard import by_tool
+from scripts.scorecard.by_database import describe_owners
 from scripts.scorecard.jobs import DATASETS, JOBS
 from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, Record, read_records, read_scores, select_runs
 from symphony_fl.identity.endorsements import wilson_interval
@@ -88,6 +89,10 @@ def render_row(label: str, runs: list[Record], defaults: list[Record]) -> str:
         first, last = np.mean([one["details"][key] for one in runs], axis=0)
         name = key.removeprefix("accuracy_field/").removeprefix("completions/").removesuffix("/held_out")
         before, after = f"{before}; {name} {first:.2f}", f"{after}; {name} {last:.2f}"
+    if "owners" in runs[0]:
+        own, lead = describe_owners(runs, defaults)
+        after += f"; own database {own}"
+        difference += f"; own database {lead}"
     if "larger" in runs[0]:
         after += f"; the peer {average_scores(runs, 'larger'):.3f}"
         if arm != DEFAULTS:

@@ -12,6 +12,7 @@ from symphony_fl.storage.folders import write_atomically
 
 DEFAULTS, ALTERNATIVE = "defaults", "alternative"
 SINGLE = "one agent alone"
+POOLED = "one pooled learner"
 _FILE = "scorecard.json"
 
 Record = dict[str, Any]

@@ -11,11 +11,11 @@ from typing import Any
 
 import symphony_fl as sf
 from scripts.measure import ROOT
+from scripts.scorecard.by_database import describe_questions, plan_pooled
 from scripts.scorecard.by_tool import describe_rows
 from scripts.scorecard.cpu_time import measure_cpu
 from scripts.scorecard.jobs import DATASETS, JOBS, MODEL
-from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, SINGLE, Record, select_runs
-from symphony_fl.build.components import held_out_tasks
+from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, POOLED, SINGLE, Record, select_runs
 from symphony_fl.config.options import Recipe
 from symphony_fl.data.tables import read_table
 from symphony_fl.learning.model.free_memory import count_cores
@@ -62,14 +62,6 @@ def prepare_job(name: str, data: Path, work: Path) -> dict[str, Any]:
     return {"model": MODEL} | job.prepare(folder, made(work / name))
 
 
-def cluster_questions(recipe: Recipe) -> Record:
-    """Return the number of each test question's query, which its paraphrases share; nothing for other jobs."""
-    if recipe.tasks.rows[0].metric != "sql":
-        return {}
-    queries = [" ".join(task.answer.lower().split()) for task in held_out_tasks(recipe)]
-    return {"clusters": list(map(queries.index, queries))}
-
-
 def write_share(table: Path, seed: int, file: Path) -> Path:
     """Write as many random rows of a table as one agent has."""
     rows = list(read_table(str(table)))
@@ -96,7 +88,10 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
         if arm == SINGLE:
             arguments["data"] = write_share(arguments["data"], seed, work / name / f"share-{seed}.jsonl")
         with measure_cpu() as meter:
-            sf.train(overrides=overrides, seed=seed, folder=folder, **arguments)
+            if arm == POOLED and isinstance(arguments.get("data"), list):
+                sf.run(plan_pooled(arguments, overrides), seed=seed, folder=folder)
+            else:
+                sf.train(overrides=overrides, seed=seed, folder=folder, **arguments)
         timing = {"cpu_minutes": round(meter.read_seconds() / 60, 1)}
     elif not (folder / "result.json").exists() or read_result(folder)["status"] != "completed":
         if not (folder / "result.json").exists() and (history := folder / "history.jsonl").exists():
@@ -113,6 +108,8 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
     )
     larger = [one.solved for one in events if recipe.select_cohort(one.agent).cohort][-1:]
     events = [one for one in events if not recipe.select_cohort(one.agent).cohort]
+    questions = describe_questions(recipe) if recipe.tasks.rows[0].metric == "sql" else {}
+    tested = slice(len(questions["clusters"]) if questions else None)  # a pooled learner answers a few more
     return (
         {
             "job": name,
@@ -132,13 +129,13 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
                 )
             },
             # One digit per test row, for each distinct adapter.
-            "before": list({one.adapter: one.solved for one in events if one.round == 0}.values()),
+            "before": list({one.adapter: one.solved[tested] for one in events if one.round == 0}.values()),
             "after": list(
-                {one.adapter: one.solved for one in events if one.round == events[-1].round}.values()
+                {one.adapter: one.solved[tested] for one in events if one.round == events[-1].round}.values()
             ),
         }
         | timing
-        | cluster_questions(recipe)
+        | questions
         | ({"larger": larger} if larger else {})
         | (describe_rows(recipe) if job.is_by_tool else {})
     )

@@ -12,6 +12,7 @@ from typing import Any
 from scripts.assistant_server import find_id
 from scripts.convert_assistant import SLOTS, TEST_ROWS, read_requests
 from scripts.measure import ROOT
+from scripts.scorecard.records import POOLED
 
 HOME_PROMPT = (
     "You control a home. Targets: Kitchen, Living Room, Bedroom, Garage, Office, Guest Room, First Floor, Upstairs, "
@@ -28,6 +29,7 @@ CONTROLS = {
     "no GRPO": ("learner.prompts=0",),
     "local reward": ("reward=local",),
     "isolated": ("strategy=isolated",),
+    POOLED: ("agents=1", "learner.steps=8"),
 }
 _CHAINS = {  # by app: the search, its parameter, and the action
     "music": ("find_artist", "name", "play"),

@@ -2,6 +2,7 @@
 
 import bz2
 import json
+import shutil
 import sqlite3
 import subprocess
 import sys
@@ -15,11 +16,13 @@ from random_models import save_random_model
 
 from scripts.measure import ROOT
 from scripts.scorecard.alternatives import answer_untrained, tag_linearly
+from scripts.scorecard.by_database import describe_questions, plan_pooled
 from scripts.scorecard.cpu_time import CpuMeter
 from scripts.scorecard.jobs import JOBS, Job
 from scripts.scorecard.page import draw_figure, render_page
 from scripts.scorecard.records import DEFAULTS, read_records
 from scripts.scorecard.runs import prepare_job, run_alternative, run_job, select_settings, write_share
+from symphony_fl.build.components import held_out_tasks
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.versions import fill_added_options
 from symphony_fl.examples import DATA
@@ -86,6 +89,7 @@ STAND_INS = {
 FITTED = {  # to the machine and the data
     "home": ("max_new_tokens",),
     "apps": ("max_new_tokens",),
+    "gsm8k-granite": ("max_new_tokens",),
     "private": ("supervised", "max_new_tokens"),
     "private-grpo": ("prompts", "learning_rate", "max_new_tokens"),
     **dict.fromkeys(
@@ -158,6 +162,28 @@ def test_paraphrases_do_not_narrow_an_interval():
     run |= {"before": ["0" * 8], "after": ["1110" * 2]}
     assert "+75.0 ± 32.1" in render_page([run])
     assert "+75.0 ± 49.0 | 0: 3 CPU" in render_page([run | {"clusters": [0, 1, 2, 3] * 2}])
+
+
+def test_isolated_agents_are_also_scored_on_their_own_databases():
+    run = {"job": "spider", "arm": DEFAULTS, "seed": 0, "commit": "abc", "cpu_minutes": 3, "bytes": 0}
+    run |= {"before": ["0000"], "after": ["1111"], "clusters": [0, 1, 2, 3]}
+    page = render_page([run, run | {"arm": "isolated", "after": ["1100", "0010"], "owners": [0, 0, 1, 1]}])
+    assert "own database 0.750 | -62.5 ± 24.5; own database -25.0" in page
+
+
+def test_a_pooled_learner_has_every_database_and_answers_the_test_first(tmp_path):
+    files = [shutil.copy(DATA / "shop.sqlite", tmp_path / name) for name in ("north.sqlite", "east.sqlite")]
+    queries = [f"SELECT name FROM products WHERE price > {price}" for price in (3, 1, 3, 2)]
+    rows = [
+        {"question": f"Which {n}?", "sql": sql, "database": "east.sqlite"} for n, sql in enumerate(queries)
+    ]
+    test = tmp_path / "test.jsonl"
+    test.write_text("\n".join(map(json.dumps, rows)))
+    model = save_chat_model(tmp_path / "model", "smollm2")
+    recipe = plan_pooled({"data": files, "test": test, "model": model}, ["agents=1", "tasks.validation=0"])
+    assert recipe.skills_of(0) == ["north", "east"]
+    assert [task.answer for task in held_out_tasks(recipe)] == [*queries, queries[0]]
+    assert describe_questions(recipe) == {"clusters": [0, 1, 0, 3]}
 
 
 def test_spider_is_read_as_published(tmp_path):
