@@ -137,6 +137,10 @@ class Source:
         """Return the accuracies of the cheap predictors `commonest` and `linear` on held-out tasks, if they apply."""
         return {}
 
+    def needs_samples(self, recipe: Recipe, *, on_devices: bool) -> bool:
+        """Return whether a default run with supervised targets also samples for GRPO."""
+        return self.is_generated or recipe.selfplay.name != "none"
+
     def choose_shares(self, recipe: Recipe, skills: Sequence[Any]) -> tuple[float, float]:
         """Return the shares of an agent's GRPO prompts and supervised targets that proposals may fill."""
         return 0.5, 0.5

@@ -172,6 +172,12 @@ class Databases(Source):
             questions=rows.questions, shapes=tuple(rows.shapes), reading=_build_reading(rows), **fields
         )
 
+    def needs_samples(self, recipe: Recipe, *, on_devices: bool) -> bool:
+        """Real questions, which any device may bring, can have a result instead of a target."""
+        if on_devices or any(rows.questions or rows.writer for rows in recipe.tasks.rows):
+            return True
+        return getattr(recipe.learner, "supervise", "") == "unsolved"
+
     def choose_shares(self, recipe: Recipe, skills: Sequence[DatabaseSkill]) -> tuple[float, float]:
         prompts = 0.5 if any(skill.has_questions for skill in skills) else 1.0
         return prompts, 1 - fmean(skill.share_with_sql for skill in skills) / 2

@@ -39,7 +39,7 @@ def drop_sampling(facts: Facts, draft: Draft) -> Iterator[Choice]:
             raise LocalRecipeError(f"{changed[0]}: has no effect with learner.prompts=0; remove one of them")
         yield from choices
         return
-    is_plain = facts.teaches and not facts.source.is_generated and recipe.selfplay.name == "none"
+    is_plain = facts.teaches and not facts.source.needs_samples(recipe, on_devices=facts.on_devices)
     needs_rewards = facts.has_other_models or recipe.cohorts.models or recipe.cohorts.share
     if is_plain and not (changed or needs_rewards or unsampled.departs("learner.prompts", "tasks.order")):
         yield from choices
@@ -94,7 +94,7 @@ def _suits_whitening(facts: Facts, draft: Draft) -> bool:
         return False
     if facts.source.suits_whitening:
         return True
-    return not recipe.learner.prompts and (bool(facts.rows.labels) or facts.rows.metric == "json")
+    return not recipe.learner.prompts and (bool(facts.rows.labels) or facts.rows.metric in ("json", "sql"))
 
 
 def _has_experts(facts: Facts) -> bool:

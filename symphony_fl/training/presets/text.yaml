@@ -18,13 +18,13 @@ decay:
   reason: Scores oscillate while the rate is high, and settle as it decays.
 
 unsampled:
-  when: Rows with answers, unless you change an option of GRPO or self-play
+  when: Rows with answers, or a simulation on generated queries alone, unless you change an option of GRPO or self-play
   values:
     learner.prompts: 0
   reason: Sampling takes much of a step, and adds nothing to the targets.
 
 whitened:
-  when: Labels or JSON without sampling, which also adapt only the last third of the layers
+  when: Labels, JSON or databases without sampling, which also adapt only the last third of the layers
   values:
     learner.optimizer: whitened
     learner.beta1: 0.7
