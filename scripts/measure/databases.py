@@ -36,9 +36,8 @@ from symphony_fl.training.plan import TrainRequest, plan_training
 ARMS = {
     "main": "",
     "untrained": "",
-    "without GRPO": "learner.supervised_weight=100",  # Adam cancels the scale, so GRPO keeps 1 % of its weight
+    "GRPO and AdamW": "learner.prompts=2",
     "isolated": "strategy=isolated tasks.validation=0",  # validation only compares the end with the start
-    "local reward": "reward=local",
     "invented cells": "tasks.rows.cells=invented",
     "own writer": "tasks.rows.writer=self",
 }

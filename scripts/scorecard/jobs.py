@@ -143,7 +143,7 @@ def _write_questions(rows: list[dict[str, str]], file: Path) -> Path:
 
 UNTRAINED = "untrained 1.7B model", partial(answer_untrained, LARGER)
 PLAIN_GRANITE = "untrained Granite-350M, one plain query", partial(write_plain_sql, GRANITE)
-RELEASED_SQL = ("tasks.rows.linking=auto", "tasks.rows.grammar=composed")
+RELEASED_SQL = ("tasks.rows.linking=auto", "tasks.rows.grammar=composed", "learner.prompts=2")
 ALONE = (
     "agents=2",
     "cohorts.models=[]",

@@ -60,7 +60,8 @@ def test_a_database_is_recognized_by_its_content(plan, tmp_path):
     lines = []
     recipe = plan(write_shop(tmp_path / "shop.bak"), FEW, report=lines.append)
     preflight(recipe, lines.append, local=True)
-    assert (recipe.selfplay.name, recipe.reward.name, recipe.tasks.validation) == ("queries", "shared", 64)
+    assert (recipe.selfplay.name, recipe.reward.name, recipe.tasks.validation) == ("queries", "local", 64)
+    assert recipe.has_whitened_steps
     assert "3 tables and views, 1 foreign keys" in str(lines) and "generated questions" in str(lines)
     assert choose_places(recipe, 0) == Places(recipe.learner.prompts, recipe.learner.supervised)
 
@@ -76,8 +77,20 @@ def test_the_owners_questions_keep_their_places(plan, shop, tmp_path, sql, targe
     assert len(taught) == 12 and sum(task.difficulty != OWNER_LEVEL for task in taught) == targets
 
 
+@pytest.mark.parametrize("option", ["learner.prompts=2", "reward.weight=0.4", "curriculum.floor=0.3"])
+def test_an_option_of_grpo_restores_sampling(plan, shop, option):
+    recipe = plan(shop, FEW, option)
+    assert (recipe.learner.prompts, recipe.learner.optimizer, recipe.reward.name) == (2, "adamw", "shared")
+
+
+def test_questions_without_sql_need_sampling(plan, shop, tmp_path):
+    questions = write_questions(tmp_path / "q.jsonl", list_age_questions(60, sql=False))
+    with pytest.raises(RecipeError, match=r"q\.jsonl: questions with only a `result` need sampling"):
+        preflight(plan(shop, FEW, "learner.prompts=0", questions=questions), print, local=True)
+
+
 def test_the_solvers_record_and_the_shared_reward_steer_the_shapes(plan, shop, tmp_path):
-    fresh = build_learner(plan(shop, "tasks.rows.grammar=templates"), tmp_path).proposer
+    fresh = build_learner(plan(shop, "tasks.rows.grammar=templates", "learner.prompts=2"), tmp_path).proposer
     solved, unsolved, mixed = (("shop", LEVELS[shape]) for shape in ("lookup", "join", "count"))
     counts = {solved: Counts(40, 40, 10, 0), unsolved: Counts(40, 0, 10, 0), mixed: Counts(40, 20, 10, 10)}
     targets, prompts = map(replace(fresh, counts=counts).weigh_shapes, (estimate_failure_rate, learnability))

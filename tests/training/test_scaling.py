@@ -74,7 +74,7 @@ def test_json_gets_three_epochs_of_up_to_100_steps(plan, assume_size, tmp_path, 
 @pytest.mark.parametrize(
     ("size", "step"),
     [
-        (360e6, (4e-3, 2, 4, 12, "all")),
+        (360e6, (2.4e-3, 0, 4, 12, "all")),
         (1.711e9, (3e-3, 1, 2, 12, "all")),
         (7e9, (2e-4, 2, 4, 6, "unsolved")),
     ],

@@ -162,6 +162,8 @@ class Databases(Source):
     def check_data(self, recipe: Recipe, rows: RowsOptions, skill: DatabaseSkill, report: Report) -> None:
         _check_patterns(skill)
         _check_keys(skill)
+        if not recipe.learner.prompts:
+            _check_targets(skill)
         report_database(recipe, skill, report)
         check_writer(recipe, rows.writer, report)
 
@@ -174,9 +176,11 @@ class Databases(Source):
 
     def needs_samples(self, recipe: Recipe, *, on_devices: bool) -> bool:
         """Real questions, which any device may bring, can have a result instead of a target."""
+        from symphony_fl.training.scaling import count_parameters
+
         if on_devices or any(rows.questions or rows.writer for rows in recipe.tasks.rows):
             return True
-        return getattr(recipe.learner, "supervise", "") == "unsolved"
+        return recipe.selfplay.name != "queries" or count_parameters(recipe) >= SLOW_PARAMETERS
 
     def choose_shares(self, recipe: Recipe, skills: Sequence[DatabaseSkill]) -> tuple[float, float]:
         prompts = 0.5 if any(skill.has_questions for skill in skills) else 1.0
@@ -256,6 +260,15 @@ def _check_keys(skill: DatabaseSkill) -> None:
                 f"tasks.rows.foreign_keys: {text!r} does not name two columns of the database; "
                 "write the referring one first, as in orders.user_id=customers.id"
             )
+
+
+def _check_targets(skill: DatabaseSkill) -> None:
+    """Raise SkillError for real questions from which a run without sampling would learn nothing."""
+    if any(part.has_questions and part.share_with_sql < 1 for part in skill.list_parts()):
+        raise SkillError(
+            f"{skill.questions}: questions with only a `result` need sampling; add their `sql`, or remove "
+            "learner.prompts=0"
+        )
 
 
 def report_database(recipe: Recipe, skill: DatabaseSkill, report: Report) -> None:

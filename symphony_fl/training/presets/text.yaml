@@ -18,7 +18,7 @@ decay:
   reason: Scores oscillate while the rate is high, and settle as it decays.
 
 unsampled:
-  when: Rows with answers, or a simulation on generated queries alone, unless you change an option of GRPO or self-play
+  when: Rows with answers, or only generated queries below 1B parameters, unless you change an option of GRPO or self-play
   values:
     learner.prompts: 0
   reason: Sampling takes much of a step, and adds nothing to the targets.
