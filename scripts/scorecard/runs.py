@@ -16,6 +16,7 @@ from scripts.scorecard.by_tool import describe_rows
 from scripts.scorecard.cpu_time import measure_cpu
 from scripts.scorecard.jobs import DATASETS, JOBS, MODEL
 from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, POOLED, SINGLE, Record, select_runs
+from symphony_fl.build.model_size import uses_autocast
 from symphony_fl.config.options import Recipe
 from symphony_fl.data.tables import read_table
 from symphony_fl.learning.model.free_memory import count_cores
@@ -119,6 +120,7 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
             "rounds": recipe.rounds,
             "minutes": round((earlier + result["seconds"]) / 60, 1),
             "cores": count_cores(),
+            "autocast": uses_autocast(recipe),
             "bytes": round(result["bytes_sent_per_agent"]),
             "settings": select_settings(recipe),
             "details": {

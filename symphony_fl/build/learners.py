@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from symphony_fl.build.components import agent_rank, install_sources
+from symphony_fl.build.model_size import uses_autocast
 from symphony_fl.build.privacy import build_public_start
 from symphony_fl.build.proposers import build_proposer, choose_places, get_proposer_shared_weight
 from symphony_fl.build.resources import apply_resources, get_local_device
@@ -78,6 +79,7 @@ def recipe_policy(recipe: Recipe, agent: int = 0, resources: Resources | None = 
         adapter.targets[0] if adapter.targets == ["all-linear"] else tuple(adapter.targets),
         revision=model.revision,
         layers=adapter.layers,
+        autocast=uses_autocast(recipe),
     )
 
 

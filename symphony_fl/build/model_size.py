@@ -2,9 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from symphony_fl.config.options import Recipe
-from symphony_fl.learning.model.hardware import Accelerator
-from symphony_fl.learning.model.memory_budget import ModelShape, estimate_minimum_bytes
+from symphony_fl.learning.model.hardware import Accelerator, has_amx
+from symphony_fl.learning.model.memory_budget import (
+    PACKED_FROM,
+    ModelShape,
+    estimate_minimum_bytes,
+    has_only_attention,
+)
 from symphony_fl.learning.model.model_metadata import ModelMetadata, read_model_metadata
 
 
@@ -21,7 +28,7 @@ def build_model_shape(metadata: ModelMetadata, recipe: Recipe) -> ModelShape:
     """Return a model's dimensions and weight sizes, with the recipe's precision and its largest adapter rank."""
     model = recipe.model
     adapter = recipe.adapter
-    return ModelShape.from_config(
+    shape = ModelShape.from_config(
         metadata.config,
         parameters=metadata.parameters,
         unquantized_parameters=metadata.unquantized_parameters,
@@ -31,6 +38,21 @@ def build_model_shape(metadata: ModelMetadata, recipe: Recipe) -> ModelShape:
             max(adapter.ranks or [adapter.rank]), adapter.targets
         ),
     )
+    return shape.add_autocast_copies() if uses_autocast(recipe) else shape
+
+
+def uses_autocast(recipe: Recipe) -> bool:
+    """Return whether `model.autocast` is set, and this CPU and the model support it."""
+    model = recipe.model
+    if not (model.autocast and has_amx()) or (model.dtype, model.quantization) != ("float32", "none"):
+        return False
+    metadata = read_model_metadata(model.name, model.revision)
+    if metadata is None or metadata.has_experts:
+        return False
+    config = metadata.config
+    family = config.get("model_type")
+    is_dense_granite = family == "granitemoehybrid" and has_only_attention(config.get("layer_types"))
+    return (family == "llama" or is_dense_granite) and config.get("hidden_size", 0) >= PACKED_FROM
 
 
 def describe_precision(recipe: Recipe) -> str:
@@ -45,7 +67,7 @@ def estimate_needed_bytes(recipe: Recipe, tokens: int) -> int:
     return 0 if shape is None else estimate_minimum_bytes(shape, tokens)
 
 
-def replace_model_options(recipe: Recipe, changes: dict[str, str]) -> Recipe:
+def replace_model_options(recipe: Recipe, changes: Mapping[str, object]) -> Recipe:
     """Return the recipe with other values in its `model` section."""
     return recipe.model_copy(update={"model": recipe.model.model_copy(update=changes)})
 

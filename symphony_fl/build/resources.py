@@ -18,6 +18,7 @@ from symphony_fl.build.model_size import (
     estimate_needed_bytes,
     propose_settings,
     read_model_shape,
+    uses_autocast,
 )
 from symphony_fl.build.placement import (
     ACCELERATOR_BITS,
@@ -196,6 +197,8 @@ def describe_devices(recipe: Recipe, resources: Resources) -> str:
     device = get_local_device(recipe, resources)
     if is_cpu(device):
         reason = probe_hardware().problem if recipe.model.device == "auto" else ""
+        if uses_autocast(recipe):
+            precision += " with bfloat16 products"
         return f"{precision} on the CPU" + (f", because {reason}" if reason else "")
     used = [one for name in dict.fromkeys(resources.devices) for one in probe_hardware().select(name)[:1]]
     return f"{precision} on {', '.join(one.describe() for one in used) or device}"

@@ -42,5 +42,6 @@ def derive_mismatch_limit(recipe: Recipe) -> float:
 
 
 def _compute_rounding_unit(recipe: Recipe) -> float:
-    """Return the machine epsilon of `model.dtype`, divided by the sampling temperature if that is below 1."""
-    return _EPSILON[recipe.model.dtype] / min(1.0, recipe.learner.temperature)
+    """Return the machine epsilon of the products, divided by the sampling temperature if that is below 1."""
+    dtype = "bfloat16" if recipe.model.autocast else recipe.model.dtype
+    return _EPSILON[dtype] / min(1.0, recipe.learner.temperature)

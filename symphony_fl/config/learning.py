@@ -20,6 +20,9 @@ class ModelOptions(Options):
         "none", "nf4 loads the base model in 4 bit through bitsandbytes"
     )
     dtype: Literal["float32", "bfloat16", "float16"] = option("float32", "type of the frozen weights")
+    autocast: bool = option(
+        False, "multiply in bfloat16 where that is faster: for a float32 Llama or Granite on a CPU with AMX"
+    )
     device: str = option("cpu", "torch device: cpu, cuda, cuda:1 or mps; auto: the GPUs if PyTorch finds any")
 
 

@@ -39,7 +39,7 @@ VERSION = VERSIONS["recipe.json"]
 
 # Append only: stored digests depend on these values.
 ADDED: dict[type[Options], dict[str, Any]] = {
-    ModelOptions: {"revision": ""},
+    ModelOptions: {"revision": "", "autocast": False},
     AdapterOptions: {"layers": 0},
     GRPOOptions: {
         "optimizer": "adamw",

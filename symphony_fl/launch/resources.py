@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-from symphony_fl.build.model_size import estimate_needed_bytes, read_model_shape
+from symphony_fl.build.model_size import estimate_needed_bytes, read_model_shape, uses_autocast
 from symphony_fl.build.placement import (
     choose_memory,
     count_workers_per_accelerator,
@@ -20,6 +20,7 @@ from symphony_fl.build.resources import (
     choose_threads,
     count_concurrent_agents,
     describe_devices,
+    get_local_device,
 )
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError
@@ -77,6 +78,8 @@ def report_resources(recipe: Recipe, resources: Resources, progress: Progress) -
                 progress(
                     f"warning: {device} may emulate model.dtype=bfloat16, which is many times slower than float32"
                 )
+    if recipe.model.autocast and not (uses_autocast(recipe) and is_cpu(get_local_device(recipe, resources))):
+        progress("note: model.autocast has no effect; it needs a float32 Llama or Granite on a CPU with AMX")
     progress(
         f"{describe_devices(recipe, resources)}; {resources.describe()} per agent, {resources.at_once} at once"
     )

@@ -16,7 +16,7 @@ import numpy as np
 
 from symphony_fl.build.components import build_row_skill, held_out_tasks
 from symphony_fl.build.learners import task_form
-from symphony_fl.build.model_size import read_model_shape
+from symphony_fl.build.model_size import read_model_shape, uses_autocast
 from symphony_fl.build.placement import place_workers
 from symphony_fl.build.privacy import WARM_BATCH, WHITENING_ROWS
 from symphony_fl.build.resources import choose_threads, count_concurrent_agents
@@ -49,6 +49,7 @@ class Speed(NamedTuple):
 
 SPEEDS = {"cpu": Speed(52e9, 6e9, 0.002), "mps": Speed(1.5e12, 80e9, 0.03), "cuda": Speed(8e12, 300e9, 0.03)}
 TRAINING_COST = 2.3  # of a forward and backward pass through frozen weights, in forward passes
+AUTOCAST_SPEEDUP = 2.0
 THREAD_SCALING = 0.7  # exponent: two threads are 1.6 times as fast as one
 START_SECONDS = 70.0  # of Flower, the models and the results
 MESSAGE_SECONDS = 1.0  # of an agent's merge and commit
@@ -118,6 +119,8 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
         threads = 1.0
         workers = at_once if on_devices else min(recipe.limits.at_once or cards, cards, recipe.agents)
     speed = SPEEDS.get(device, SPEEDS["cuda"])
+    if device == "cpu" and uses_autocast(recipe):
+        speed = speed._replace(flops=AUTOCAST_SPEEDUP * speed.flops)
     parameters = count_parameters(recipe)
     token = 2 * parameters / (speed.flops * threads)
     step = max(speed.step_seconds, 2 * parameters / (speed.bandwidth * threads))

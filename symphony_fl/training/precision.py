@@ -2,11 +2,19 @@
 
 from __future__ import annotations
 
-from symphony_fl.build.model_size import estimate_needed_bytes, list_precisions, replace_model_options
-from symphony_fl.build.placement import place_workers
+from symphony_fl.build.model_size import (
+    estimate_needed_bytes,
+    list_precisions,
+    replace_model_options,
+    uses_autocast,
+)
+from symphony_fl.build.placement import choose_memory, place_workers
 from symphony_fl.build.preflight import measure_longest_sequence
+from symphony_fl.build.resources import count_concurrent_agents
 from symphony_fl.config.options import Recipe
+from symphony_fl.learning.model.free_memory import count_cores, read_free_memory
 from symphony_fl.learning.model.hardware import Accelerator, has_amx
+from symphony_fl.training.facts import uses_own_loop
 from symphony_fl.training.scaling import count_parameters
 
 AMX_PARAMETERS = 1e9  # smaller models keep float32, which runs without the overhead of Transformers' modules
@@ -20,6 +28,20 @@ def choose_cpu_precision(recipe: Recipe, keys: set[str]) -> tuple[dict[str, str]
     return {"dtype": "bfloat16"}, [
         "this CPU has AMX, so the model runs in bfloat16; to use the run on other CPUs, set model.dtype=float32"
     ]
+
+
+def suits_autocast(recipe: Recipe) -> bool:
+    """Return whether `model.autocast` would speed up a run on this CPU, and its copies of the weights fit.
+
+    Private runs and runs with several models are not measured with it, and `centralized` would check rollouts less.
+    """
+    if recipe.privacy.epsilon or recipe.cohorts.models or not uses_own_loop(recipe):
+        return False
+    changed = replace_model_options(recipe, {"autocast": True})
+    if not uses_autocast(changed):
+        return False
+    budget = choose_memory(changed, read_free_memory() // count_concurrent_agents(changed, count_cores()))
+    return estimate_needed_bytes(changed, measure_longest_sequence(changed)) <= budget
 
 
 def choose_precision(

@@ -7,12 +7,13 @@ import struct
 import subprocess
 import sys
 from dataclasses import replace
+from functools import partial
 
 import pytest
 from random_models import character_tokenizer
 
 from symphony_fl.build import resources as local
-from symphony_fl.build.model_size import estimate_needed_bytes
+from symphony_fl.build.model_size import estimate_needed_bytes, uses_autocast
 from symphony_fl.build.preflight import measure_longest_sequence
 from symphony_fl.build.resources import InsufficientMemoryError, plan_serving
 from symphony_fl.cli.main import main
@@ -262,3 +263,25 @@ def test_a_large_model_runs_in_bfloat16_on_a_cpu_with_amx(use_machine, train):
     ):
         assert other.model.dtype == "float32"
     assert choose_cpu_precision(load_recipe("smoke"), set()) == ({}, [])
+
+
+def test_a_float32_model_multiplies_in_bfloat16_on_a_cpu_with_amx(use_machine, train, monkeypatch):
+    use_machine([])
+    monkeypatch.setattr("symphony_fl.training.precision.read_free_memory", lambda: 64 * GIB)
+    plan = partial(train, "1.1B", "model.dtype=float32", "limits.at_once=1")
+    assert not plan().model.autocast
+    hardware.CPU_INFO.write_text("flags : avx2 amx_bf16 amx_tile\n")
+    recipe = plan()
+    assert recipe.model.autocast and uses_autocast(recipe)
+    for other in (
+        plan("model.autocast=false"),
+        plan("limits.memory=7GB"),
+        plan("model.quantization=nf4"),
+        plan("learner=trl"),
+        plan(on_devices=True),
+    ):
+        assert not other.model.autocast
+    hardware.CPU_INFO.write_text("flags : avx2\n")
+    lines = []
+    launcher.report_resources(recipe, plan_resources(recipe, in_process=False), lines.append)
+    assert not uses_autocast(recipe) and "model.autocast has no effect" in lines[0]

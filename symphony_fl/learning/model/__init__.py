@@ -9,7 +9,7 @@ memory_budget.py     the memory budget and estimates of a pass
 threads.py           single-threaded computation
 heap.py              heap trimming and checkpointed layers
 key_values.py        key-value caches; frozen_prefix.py: a long prefix in the layers below the adapter
-packed_linear.py     faster linear layers for decoding
+packed_linear.py     faster linear layers for decoding; autocast.py: products in bfloat16
 smollm2.py           a pinned pretrained model
 modules/             transformers' modules and peft
 hardware.py          the accelerators of this machine; hardware_inspection.py: their test

@@ -80,15 +80,18 @@ class Policy:
         dropout: float = 0.0,
         plain: bool = True,
         layers: int = 0,
+        autocast: bool = False,
     ) -> None:
         """Attach an adapter. ``plain=False`` forces transformers' modules instead of the plain forward pass.
 
-        ``layers`` above 0 adapts only that many of the last layers.
+        ``layers`` above 0 adapts only that many of the last layers. ``autocast`` lets the plain forward pass of a
+        wide model multiply in bfloat16.
         """
         check_adapter(kind, rank, alpha, targets)
         self.base = base
         self.kind = kind
         self.alpha = alpha
+        self._autocast = autocast
         self._settings = AdapterSettings(
             kind, rank, alpha, ALL_LINEAR if targets == (ALL_LINEAR,) else targets, dropout, layers
         )
@@ -146,11 +149,14 @@ class Policy:
         if self._adapters is not None:
             assert self.base.weights is not None
             adapters = factors(self._adapters, self._settings) if self._adapter_is_on else {}
-            return LlamaForward(replace(self.base.weights.with_adapters(adapters), observer=self._observer))
+            llama = self.base.weights.with_adapters(adapters, autocast=self._autocast)
+            return LlamaForward(replace(llama, observer=self._observer))
         from symphony_fl.learning.model.modules.module_forward import ModuleForward, llama_of
 
         if self.modules_because is None:
-            return LlamaForward(replace(llama_of(self.model), observer=self._observer))
+            return LlamaForward(
+                replace(llama_of(self.model, autocast=self._autocast), observer=self._observer)
+            )
         for name, module in self.model.named_modules():
             module.training = train and ".lora_dropout" in name
         return ModuleForward(self.model)
@@ -342,14 +348,22 @@ def get_policy(
     *,
     revision: str = "",
     layers: int = 0,
+    autocast: bool = False,
 ) -> Policy:
     """Return the policy for these settings, cached per process. Agents swap their adapters in and out of it."""
     targets = targets if isinstance(targets, str) else tuple(targets)
-    key = (name, quantization, dtype, device, kind, rank, alpha, targets, dropout, revision, layers)
+    key = (name, quantization, dtype, device, kind, rank, alpha, targets, dropout, revision, layers, autocast)
     if key not in _policies:
         base = load_base(name, quantization=quantization, dtype=dtype, device=device, revision=revision)
         _policies[key] = Policy(
-            base, kind=kind, rank=rank, alpha=alpha, targets=targets, dropout=dropout, layers=layers
+            base,
+            kind=kind,
+            rank=rank,
+            alpha=alpha,
+            targets=targets,
+            dropout=dropout,
+            layers=layers,
+            autocast=autocast,
         )
     return _policies[key]
 

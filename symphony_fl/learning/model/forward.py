@@ -152,6 +152,8 @@ class LlamaForward(BudgetedForward):
         )
         if not llama.is_wide:
             return replace(shape, pair_width=llama.heads, packed_bytes=0)
+        if llama.autocast:
+            shape = shape.add_autocast_copies()
         width = 6 * hidden + 3 * llama.heads * llama.head_size + 2 * inner
         return replace(shape, activation_width=width, context_width=shape.cache_width, pair_width=0)
 

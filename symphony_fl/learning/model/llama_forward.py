@@ -11,7 +11,8 @@ In a narrow model, the number of operations sets the cost:
 - The gradient goes to the factors alone, and that of W' is never formed (`_FoldedLinear`).
 
 In a wide one (`PACKED_FROM`), arithmetic and memory do. Its weights are never copied, padding is left out of the linear
-layers, attention is fused, and the key-value cache stores each prompt once.
+layers, attention is fused, and the key-value cache stores each prompt once. Its products may run in bfloat16
+(`autocast.py`).
 
 Touvron et al., "LLaMA", arXiv 2302.13971; rotary positions: Su et al., arXiv 2104.09864; grouped queries: Ainslie et
 al., arXiv 2305.13245.
@@ -30,15 +31,13 @@ from typing import Any, NamedTuple
 import torch
 from torch.nn.functional import embedding, linear, scaled_dot_product_attention, silu
 
+from symphony_fl.learning.model.autocast import multiply, multiply_back
 from symphony_fl.learning.model.frozen_prefix import FrozenPrefix, load_prefix, measure_prefix
 from symphony_fl.learning.model.heap import checkpoint_layer, trim_heap
 from symphony_fl.learning.model.key_values import ForkingKeyValues, KeyValues
-from symphony_fl.learning.model.memory_budget import QUERY_BLOCK
+from symphony_fl.learning.model.memory_budget import PACKED_FROM, QUERY_BLOCK
 from symphony_fl.learning.model.observation import Observer, Site, observe_sites
 from symphony_fl.learning.model.packed_linear import apply_linear
-
-PACKED_FROM = 256
-"""The hidden size from which a model counts as wide. SmolLM2 has 576, the toy model 96."""
 
 
 class Multipliers(NamedTuple):
@@ -87,9 +86,13 @@ class UnfoldedProjection(Projection):
     """A projection on the base model's own tensors: ``weight`` is W of its first layer, ``others`` of the rest."""
 
     others: tuple[torch.Tensor, ...] = ()
+    autocast: bool = False
 
     def __call__(self, x: torch.Tensor) -> torch.Tensor:
-        y = apply_linear(x, self.weight, others=self.others)
+        if self.autocast:
+            y = multiply(x, (self.weight, *self.others))
+        else:
+            y = apply_linear(x, self.weight, others=self.others)
         if self.a is None or self.b is None:
             return y
         if self.a.dim() == x.dim() == 2:
@@ -128,6 +131,7 @@ class Llama:
     adapter_parameters: int = 0
     multipliers: Multipliers = field(default_factory=Multipliers)
     observer: Observer | None = None
+    autocast: bool = False  # whether attention runs in bfloat16, as the unfolded projections then do
 
     def apply(self, projection: Projection, x: torch.Tensor) -> torch.Tensor:
         """Compute a projection, and show it to the observer."""
@@ -179,7 +183,7 @@ class Packing:
         return x.view(*self._shape, x.shape[-1])
 
 
-def side_by_side(parts: Sequence[tuple[torch.Tensor, Factors | None]]) -> Projection:
+def side_by_side(parts: Sequence[tuple[torch.Tensor, Factors | None]], autocast: bool = False) -> Projection:
     """Concatenate layers with the same input, each given as (weight, optional adapter), into one projection.
 
     Adapters are folded into a copy of the weights, unless both sides of the first weight reach `PACKED_FROM`.
@@ -201,7 +205,7 @@ def side_by_side(parts: Sequence[tuple[torch.Tensor, Factors | None]]) -> Projec
         if adapter is not None
     )
     if min(weights[0].shape) >= PACKED_FROM:
-        return UnfoldedProjection(weights[0], a, b, tuple(weights[1:]), sites=sites)
+        return UnfoldedProjection(weights[0], a, b, tuple(weights[1:]), autocast, sites=sites)
     weight = weights[0] if len(parts) == 1 else torch.cat(weights)
     if a is None or b is None:
         return Projection(weight)
@@ -314,7 +318,7 @@ def _run_frozen_layers(
         states = _run_layers(frozen, start, torch.ones_like(start), positions[:, :length], own)[1]
         return FrozenPrefix(states, [(keys.contiguous(), values) for keys, values in own.layers])
 
-    prefix = load_prefix(frozen.embedding, (len(frozen.layers), *start[0].tolist()), read)
+    prefix = load_prefix(frozen.embedding, (len(frozen.layers), frozen.autocast, *start[0].tolist()), read)
     whole = KeyValues()
     whole.layers = list(prefix.layers)
     later = mask if mask.dim() == 2 else mask[:, :, length:]
@@ -328,7 +332,7 @@ def _run_frozen_layers(
 def _project_gated(llama: Llama, down: Projection, gate_up: torch.Tensor) -> torch.Tensor:
     """Compute the SwiGLU output down(silu(gate) * up) from the concatenated gate and up activations."""
     if isinstance(down, UnfoldedProjection) and gate_up.requires_grad:
-        result: torch.Tensor = _GatedLinear.apply(gate_up, down.weight, down.a, down.b)  # type: ignore[no-untyped-call]
+        result: torch.Tensor = _GatedLinear.apply(gate_up, down.weight, down.a, down.b, down.autocast)  # type: ignore[no-untyped-call]
         if llama.observer:
             gate, up = gate_up.detach().chunk(2, dim=-1)
             observe_sites(llama.observer, down.sites, silu(gate).mul_(up), result)
@@ -405,6 +409,9 @@ def _compute_attention(
         mixed = cache.attend(layer_index, queries, bias)
     elif llama.is_wide and new == 1:
         mixed = scaled_dot_product_attention(queries, keys, values, bias[:, 0])
+    elif llama.autocast:
+        inputs = (one.bfloat16() for one in (rotated_queries, keys, values))
+        mixed = _attend_in_blocks(*inputs, bias[:, 0]).float()
     elif llama.is_wide:
         mixed = _attend_in_blocks(rotated_queries, keys, values, bias[:, 0])
     else:
@@ -460,20 +467,26 @@ class _GatedLinear(torch.autograd.Function):
 
     @staticmethod
     def forward(
-        ctx: Any, gate_up: torch.Tensor, weight: torch.Tensor, a: torch.Tensor | None, b: torch.Tensor | None
+        ctx: Any,
+        gate_up: torch.Tensor,
+        weight: torch.Tensor,
+        a: torch.Tensor | None,
+        b: torch.Tensor | None,
+        autocast: bool = False,
     ) -> torch.Tensor:
         """Project silu(gate) * up, the two halves of `gate_up`'s last axis. `a` and `b` are None without an adapter."""
         ctx.save_for_backward(gate_up, weight, a, b)
+        ctx.autocast = autocast
         gate, up = gate_up.chunk(2, dim=-1)
-        return UnfoldedProjection(weight, a, b)(silu(gate).mul_(up))
+        return UnfoldedProjection(weight, a, b, autocast=autocast)(silu(gate).mul_(up))
 
     @staticmethod
     def backward(ctx: Any, dy: torch.Tensor) -> tuple[torch.Tensor | None, ...]:  # type: ignore[override]
-        """Return the gradients (d gate_up, None, da, db); da and db are None without an adapter."""
+        """Return the gradients (d gate_up, None, da, db, None); da and db are None without an adapter."""
         gate_up, weight, a, b = ctx.saved_tensors
         gate, up = gate_up.chunk(2, dim=-1)
         activated = silu(gate)
-        dx = dy @ weight
+        dx = multiply_back(dy, [weight]) if ctx.autocast else dy @ weight
         da = None
         db = None
         if a is not None:
@@ -483,4 +496,4 @@ class _GatedLinear(torch.autograd.Function):
             da = low_rank.mT @ x
             db = dy.mT @ (x @ a.mT)
         d_up = activated.mul_(dx)
-        return torch.cat([torch.ops.aten.silu_backward(dx.mul_(up), gate), d_up], dim=-1), None, da, db
+        return torch.cat([torch.ops.aten.silu_backward(dx.mul_(up), gate), d_up], dim=-1), None, da, db, None

@@ -23,6 +23,7 @@ from symphony_fl.learning.model.llama_forward import (
     Projection,
     side_by_side,
 )
+from symphony_fl.learning.model.memory_budget import PACKED_FROM
 from symphony_fl.learning.model.model_metadata import PROJECTIONS, list_llama_shapes
 
 _FILE = "model.safetensors"
@@ -94,8 +95,9 @@ class LlamaWeights:
         names = (*PROJECTIONS[:4], *self.mlp)
         return [f"model.layers.{layer}.{name}" for layer in range(self.layers) for name in names]
 
-    def with_adapters(self, adapters: Mapping[str, Factors]) -> Llama:
-        """Build the model with these linear layers' adapters folded in."""
+    def with_adapters(self, adapters: Mapping[str, Factors], *, autocast: bool = False) -> Llama:
+        """Build the model with these linear layers' adapters folded in. `autocast` applies only to a wide one."""
+        autocast = autocast and self.tensors["model.embed_tokens.weight"].shape[1] >= PACKED_FROM
 
         def part(name: str) -> tuple[torch.Tensor, Factors | None]:
             """Return a linear layer's weight and its adapter, or None if it has none."""
@@ -103,7 +105,7 @@ class LlamaWeights:
 
         def together(layer: str, *names: str) -> Projection:
             """Concatenate the linear layers `names` under the prefix `layer` into one projection."""
-            return side_by_side([part(f"{layer}.{name}") for name in names])
+            return side_by_side([part(f"{layer}.{name}") for name in names], autocast)
 
         def decoder_layer(layer: str) -> Layer:
             return Layer(
@@ -119,7 +121,7 @@ class LlamaWeights:
             embedding=self.tensors["model.embed_tokens.weight"],
             layers=tuple(decoder_layer(f"model.layers.{layer}") for layer in range(self.layers)),
             norm=self.tensors["model.norm.weight"],
-            head=side_by_side([part("lm_head")]),
+            head=side_by_side([part("lm_head")], autocast),
             inverse_frequencies=self.inverse_frequencies,
             attention_scaling=self.attention_scaling,
             eps=self.eps,
@@ -129,6 +131,7 @@ class LlamaWeights:
             context=self.context,
             multipliers=self.multipliers,
             adapter_parameters=sum(factors.a.numel() + factors.b.numel() for factors in adapters.values()),
+            autocast=autocast,
         )
 
 

@@ -7,7 +7,7 @@ equal budgets give equal micro-batches and reproducible results.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 from typing import Any, Literal
 
@@ -25,6 +25,7 @@ MIN_CHUNK, EFFICIENT_CHUNK = 16, 128  # tokens whose logits exist at a time
 # Larger passes are no faster on a CPU, so all ample budgets give the same micro-batches.
 CPU_PASS_BYTES = 3 << 30
 CPU_PASS_TOKENS = 1024
+PACKED_FROM = 256  # the hidden size from which a model counts as wide; SmolLM2 has 576, the toy model 96
 QUERY_BLOCK = 1024  # longer inputs attend in blocks, which skip the keys after them
 
 _budget: int | None = None
@@ -124,6 +125,10 @@ class ModelShape:
             item_size=item_size,
             device=device,
         )
+
+    def add_autocast_copies(self) -> ModelShape:
+        """Return the shape under `model.autocast`, whose two 16-bit copies replace the packed weights."""
+        return replace(self, resident_bytes=self.resident_bytes + 2 * self.packed_bytes, packed_bytes=0)
 
 
 def has_only_attention(layer_types: Sequence[str] | None) -> bool:

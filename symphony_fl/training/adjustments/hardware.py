@@ -13,7 +13,7 @@ from symphony_fl.training.facts import Facts
 from symphony_fl.training.length import (
     has_enough_rounds,
 )
-from symphony_fl.training.precision import choose_cpu_precision, choose_precision
+from symphony_fl.training.precision import choose_cpu_precision, choose_precision, suits_autocast
 
 BATCH_FACTORS = (4, 2)
 _BATCH_KEYS = ("learner.prompts", "learner.supervised")
@@ -30,6 +30,12 @@ def fit_hardware(facts: Facts, draft: Draft) -> tuple[list[Choice], list[str]]:
     else:
         precision, notes = choose_cpu_precision(facts.asked, facts.context.keys)
     choices = list(list_choices({"model": precision}, _PRECISION_REASON))
+    if not (accelerators or facts.has_other_models) and suits_autocast(
+        check_recipe(draft.apply(choices).recipe)
+    ):
+        choices.append(
+            Choice("model.autocast", True, "This CPU multiplies bfloat16 much faster than float32.")
+        )
     if accelerators and not (facts.source.rounds or facts.asked.privacy.epsilon):
         batch = _enlarge_batch(facts, draft.apply(choices).ignore(*_BATCH_KEYS))
         if not draft.apply(batch).departs(*_BATCH_KEYS):

@@ -319,7 +319,7 @@ def _unwrap_peft(model: torch.nn.Module) -> Any:
     return model.get_base_model() if isinstance(model, PeftModel) else model
 
 
-def llama_of(model: torch.nn.Module) -> Llama:
+def llama_of(model: torch.nn.Module, *, autocast: bool = False) -> Llama:
     """Convert a supported model (see `reason_for_modules`) to a `Llama` with folded adapters."""
     inner = _unwrap_peft(model)
     config = inner.config
@@ -353,7 +353,7 @@ def llama_of(model: torch.nn.Module) -> Llama:
             ),
             mlp=("shared_mlp.input_linear", "shared_mlp.output_linear"),
         )
-    return weights.with_adapters(adapters)
+    return weights.with_adapters(adapters, autocast=autocast)
 
 
 def _get_factors(layer: LoraLinear) -> Factors | None:
