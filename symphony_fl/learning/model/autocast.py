@@ -3,7 +3,8 @@
 Intel's AMX multiplies bfloat16 several times as fast as float32. The adapter, the residual stream and the norms stay in
 float32. The weights keep their type and digest, so a CPU without AMX continues or serves the same run in float32.
 
-oneDNN's layout of a weight serves one direction, so the forward and the backward pass each cache a copy.
+oneDNN's layout of a weight serves one direction, so the forward and the backward pass each cache a copy. oneDNN also
+keeps megabytes for each shape that it has seen, so inputs are padded to a few sizes.
 """
 
 from __future__ import annotations
@@ -12,8 +13,14 @@ from collections.abc import Sequence
 from typing import Any
 
 import torch
-from torch.nn.functional import linear
+from torch.nn.functional import linear, pad, scaled_dot_product_attention
 from torch.utils.weak import WeakIdKeyDictionary
+
+TILE_ROWS = 16  # that AMX multiplies at once
+BLOCK_ROWS = 512
+QUERY_STEP = 64
+KEY_STEP = 128
+MIN_QUERIES = 192  # with fewer, float32 attends as fast
 
 _copies: Any = WeakIdKeyDictionary()  # type: ignore[no-untyped-call]
 
@@ -29,11 +36,41 @@ def multiply_back(dy: torch.Tensor, weights: Sequence[torch.Tensor]) -> torch.Te
     return _apply_copy(dy, _load_copy(weights, transposed=True))
 
 
+def attend(
+    queries: torch.Tensor, keys: torch.Tensor, values: torch.Tensor, bias: torch.Tensor
+) -> torch.Tensor:
+    """Return the attention [B, H, n, D] over grouped keys and values [B, K, L, D], under a bias [B, 1, n, L]."""
+    count = queries.shape[2]
+    if count < MIN_QUERIES:
+        return scaled_dot_product_attention(queries, keys, values, bias, enable_gqa=True)
+    extra_queries = -count % QUERY_STEP
+    extra_keys = -keys.shape[2] % KEY_STEP
+    mixed = scaled_dot_product_attention(
+        pad(queries.bfloat16(), (0, 0, 0, extra_queries)),
+        pad(keys.bfloat16(), (0, 0, 0, extra_keys)),
+        pad(values.bfloat16(), (0, 0, 0, extra_keys)),
+        pad(bias, (0, extra_keys, 0, extra_queries), value=torch.finfo(bias.dtype).min),
+        enable_gqa=True,
+    )
+    return mixed[:, :, :count].float()
+
+
 def _apply_copy(x: torch.Tensor, copy: torch.Tensor) -> torch.Tensor:
+    """Multiply in blocks of rows, whose rounded copies stay in the CPU's cache."""
     if not copy.is_mkldnn:
         return linear(x.bfloat16(), copy).float()
-    y: torch.Tensor = torch.ops.mkldnn._linear_pointwise(x.bfloat16(), copy, None, "none", [], "")  # noqa: SLF001
-    return y.float()
+    rows = x.reshape(-1, x.shape[-1])
+    y = x.new_empty(*x.shape[:-1], len(copy))
+    outputs = y.view(-1, len(copy))
+    for start in range(0, len(rows), BLOCK_ROWS):
+        count = min(BLOCK_ROWS, len(rows) - start)
+        step = TILE_ROWS if count <= BLOCK_ROWS // 4 else 4 * TILE_ROWS
+        block = x.new_empty(count + -count % step, x.shape[-1], dtype=torch.bfloat16)
+        block[:count] = rows[start : start + count]
+        block[count:] = 0
+        product = torch.ops.mkldnn._linear_pointwise(block, copy, None, "none", [], "")  # noqa: SLF001
+        outputs[start : start + count] = product[:count]
+    return y
 
 
 def _load_copy(weights: Sequence[torch.Tensor], *, transposed: bool) -> torch.Tensor:

@@ -25,13 +25,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import accumulate
 from typing import Any, NamedTuple
 
 import torch
 from torch.nn.functional import embedding, linear, scaled_dot_product_attention, silu
 
-from symphony_fl.learning.model.autocast import multiply, multiply_back
+from symphony_fl.learning.model.autocast import attend, multiply, multiply_back
 from symphony_fl.learning.model.frozen_prefix import FrozenPrefix, load_prefix, measure_prefix
 from symphony_fl.learning.model.heap import checkpoint_layer, trim_heap
 from symphony_fl.learning.model.key_values import ForkingKeyValues, KeyValues
@@ -131,7 +132,7 @@ class Llama:
     adapter_parameters: int = 0
     multipliers: Multipliers = field(default_factory=Multipliers)
     observer: Observer | None = None
-    autocast: bool = False  # whether attention runs in bfloat16, as the unfolded projections then do
+    autocast: bool = False  # whether long inputs attend in bfloat16; the projections have their own flag
 
     def apply(self, projection: Projection, x: torch.Tensor) -> torch.Tensor:
         """Compute a projection, and show it to the observer."""
@@ -409,11 +410,8 @@ def _compute_attention(
         mixed = cache.attend(layer_index, queries, bias)
     elif llama.is_wide and new == 1:
         mixed = scaled_dot_product_attention(queries, keys, values, bias[:, 0])
-    elif llama.autocast:
-        inputs = (one.bfloat16() for one in (rotated_queries, keys, values))
-        mixed = _attend_in_blocks(*inputs, bias[:, 0]).float()
     elif llama.is_wide:
-        mixed = _attend_in_blocks(rotated_queries, keys, values, bias[:, 0])
+        mixed = _attend_in_blocks(rotated_queries, keys, values, bias[:, 0], llama.autocast)
     else:
         scores = torch.matmul(queries, keys.transpose(2, 3)).view(rows, kv_heads, -1, new, keys.shape[2])
         weights = torch.add(bias, scores, alpha=size**-0.5).softmax(dim=-1)
@@ -422,18 +420,19 @@ def _compute_attention(
 
 
 def _attend_in_blocks(
-    queries: torch.Tensor, keys: torch.Tensor, values: torch.Tensor, bias: torch.Tensor
+    queries: torch.Tensor, keys: torch.Tensor, values: torch.Tensor, bias: torch.Tensor, autocast: bool
 ) -> torch.Tensor:
     """Return the fused attention [B, H, n, D] under a causal bias [B, 1, n, L]."""
     new = queries.shape[2]
+    compute = attend if autocast else partial(scaled_dot_product_attention, enable_gqa=True)
     if new <= QUERY_BLOCK:
-        return scaled_dot_product_attention(queries, keys, values, bias, enable_gqa=True)
+        return compute(queries, keys, values, bias)
     blocks = []
     for start in range(0, new, QUERY_BLOCK):
         own = slice(start, start + QUERY_BLOCK)
         seen = slice(keys.shape[2] - new + own.stop)
         inputs = queries[:, :, own], keys[:, :, seen], values[:, :, seen], bias[:, :, own, seen]
-        blocks.append(scaled_dot_product_attention(*inputs, enable_gqa=True))
+        blocks.append(compute(*inputs))
     return torch.cat(blocks, dim=2)
 
 

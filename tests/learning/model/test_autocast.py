@@ -4,7 +4,7 @@ import pytest
 import torch
 from random_policies import compute_gradient, compute_reference_logprobs, create_policy, measure_error
 
-from symphony_fl.learning.model.autocast import multiply
+from symphony_fl.learning.model.autocast import attend, multiply
 from symphony_fl.learning.rl.sampling import generate
 from symphony_fl.learning.rl.shared_prompts import completion_logprobs
 
@@ -22,11 +22,12 @@ def score(policy, rows):
     return completion_logprobs(policy.forward(train=True), *columns) * rows.completion_mask
 
 
-def test_small_integers_are_multiplied_exactly_and_follow_the_weights():
+@pytest.mark.parametrize("rows", [3, 8, 100, 259])
+def test_small_integers_are_multiplied_exactly_and_follow_the_weights(rows):
     generator = torch.Generator().manual_seed(0)
     x, dy, *weights = (
         torch.randint(-2, 3, shape, generator=generator).float()
-        for shape in ((2, 3, 40), (2, 3, 24), (16, 40), (8, 40))
+        for shape in ((2, rows, 40), (2, rows, 24), (16, 40), (8, 40))
     )
     x.requires_grad_()
     for _ in range(2):
@@ -34,6 +35,20 @@ def test_small_integers_are_multiplied_exactly_and_follow_the_weights():
         assert torch.equal(y, x @ torch.cat(weights).T)
         assert torch.equal(torch.autograd.grad(y, x, dy)[0], dy @ torch.cat(weights))
         weights[1].neg_()
+
+
+def test_padding_does_not_change_attention():
+    generator = torch.Generator().manual_seed(0)
+    inputs = [
+        torch.randn(2, heads, tokens, 16, generator=generator, requires_grad=True)
+        for heads, tokens in ((4, 200), (2, 210), (2, 210))
+    ]
+    bias = torch.full((2, 1, 200, 210), torch.finfo(torch.float32).min).triu(11)
+    actual = attend(*inputs, bias)
+    expected = torch.nn.functional.scaled_dot_product_attention(*inputs, bias, enable_gqa=True)
+    assert 0 < measure_error(actual.detach(), expected.detach()) < 0.01
+    gradients = (torch.autograd.grad(one.square().sum(), inputs) for one in (actual, expected))
+    assert max(map(measure_error, *gradients)) < 0.02
 
 
 @pytest.mark.parametrize("layers", [0, 1])
