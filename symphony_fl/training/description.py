@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import textwrap
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from symphony_fl.build.components import build_row_skill, list_validation_tasks
@@ -74,10 +73,8 @@ def describe_plan(recipe: Recipe, model: TextModel, length: str, remarks: Sequen
             "warning: a classifier reads only the completion, so it also pays for replies that ignore the prompt; "
             "add a --reward that checks their relevance"
         )
-    if recipe.selfplay.name == "requests":  # its rows only name tools
-        example = replace(skill.get_task(0), prompt="A WRITTEN REQUEST")
-    elif not skill.is_protected:
-        example = skill.get_task(0)
+    if not skill.is_protected:
+        example = skill.build_example()
     elif skill.test:
         example = skill.test_tasks()[0]
     elif skill.runs_tools:  # an episode needs a real row

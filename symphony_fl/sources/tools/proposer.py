@@ -119,9 +119,7 @@ class RequestProposer:
 
     def _draw_kinds(self, round: int, rng: random.Random) -> list[str]:
         """Return the drafts' kinds, in the curriculum's proportions. A chance surplus would bias a step to one tool."""
-        count = (
-            min(self.count, 1 + int(self.count / TASKS_PER_DRAFT)) if self.writer == "self" else self.count
-        )
+        count = count_drafts(self.count) if self.writer == "self" else self.count
         declined = self.skill.list_declined(self.count, rng.random())[:count]
         drawn = self.sampler.sample(OVERSAMPLING * (count - len(declined)), round, 0)
         tools = sorted(task.prompt for task in drawn)[rng.randrange(OVERSAMPLING) :: OVERSAMPLING]
@@ -178,6 +176,11 @@ class RequestProposer:
         groups = sorted(range(len(advantages)), key=lambda group: (group in tried, group))
         advantages[groups[:-TRAINED_GROUPS]] = 0
         return [Scored(rollout, gradient.digest(), advantages.flatten(), self.group, self.weight)]
+
+
+def count_drafts(tasks: int) -> int:
+    """Return the number of drafts whose groups of requests should yield that many tasks."""
+    return min(tasks, 1 + int(tasks / TASKS_PER_DRAFT))
 
 
 def compute_rewards(proposals: Sequence[Proposal], rates: Mapping[Task, float]) -> list[float]:

@@ -112,6 +112,9 @@ class ToolSkill(EnvironmentSkill):
     def own_rows(self) -> np.ndarray:
         return np.arange(len(self._rows.examples))
 
+    def build_example(self) -> Task:
+        return replace(self.get_task(0), prompt="A WRITTEN REQUEST")  # the row only names a tool
+
     def is_held_out(self, prompt: str) -> bool:
         return False  # a row is a kind; the proposer rejects held-out requests
 

@@ -211,17 +211,21 @@ class Tools(Environments):
         )
 
     def estimate_proposer(self, recipe: Recipe, costs: Costs) -> tuple[float, float]:
-        from symphony_fl.sources.tools.proposer import TASKS_PER_DRAFT, TRAINED_GROUPS
+        from symphony_fl.sources.tools.proposer import TRAINED_GROUPS, count_drafts
 
         writing = costs._replace(
             prefix=WRITER_TOKENS, prompt=0, completion=REQUEST_TOKENS, longest=CALL_TOKENS
         )
         options = cast(RequestsOptions, recipe.selfplay)
         writer = recipe.tasks.rows[0].writer
-        drafts = _count_tasks(recipe) / TASKS_PER_DRAFT
-        seconds = writing.sample(drafts, options.group) if writer else 0.0
-        if writer == "self" and options.weight and recipe.learner.prompts:
-            seconds += writing.train(min(drafts, TRAINED_GROUPS), options.group)
+        seconds = 0.0
+        if writer == "self":
+            drafts = count_drafts(_count_tasks(recipe))
+            seconds = writing.sample(drafts, options.group)
+            if options.weight and recipe.learner.prompts:
+                seconds += writing.train(min(drafts, TRAINED_GROUPS), options.group)
+        elif writer:
+            seconds = writing.sample(_count_tasks(recipe))
         return super().estimate_proposer(recipe, costs)[0], seconds
 
 

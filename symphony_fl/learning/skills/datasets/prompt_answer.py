@@ -249,6 +249,10 @@ class PromptAnswer:
         """Return the task of a row of the training source."""
         return self._make_task(self._rows.examples[index], int(self._levels[index]))
 
+    def build_example(self) -> Task:
+        """Return the task that a plan shows."""
+        return self.get_task(0)
+
     def find_training_task(self, prompt_hash: int) -> Task | None:
         """Return the task of the source's row with this `hash_prompt`, unless it is held out."""
         index = self._rows.find_index(prompt_hash)
