@@ -7,7 +7,7 @@ from typing import cast
 
 import numpy as np
 
-from scripts.scorecard.records import DEFAULTS, Record, read_scores
+from scripts.scorecard.records import DEFAULTS, Record, describe_time, read_scores
 from symphony_fl.build.components import build_row_skill
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.skills.structured import find_calls
@@ -21,7 +21,7 @@ HEADER = """
 Four agents of granite-4.0-350m each hold half of the tools, and the test offers all. Scores are means over tools, and
 the start is the untrained model with the same prompt. Intervals resample the distinct calls of each tool.
 
-| Job | Before | After | Difference | Three weakest tools | Unrelated requests with a call | Seed: minutes on cores | MB | Commit |
+| Job | Before | After | Difference | Three weakest tools | Unrelated requests with a call | Seed: minutes | MB | Commit |
 |---|---|---|---|---|---|---|---|---|
 """  # noqa: E501
 
@@ -57,6 +57,16 @@ def estimate_margin(record: Record, values: np.ndarray) -> float:
     return 1.96 * float(np.mean(means, axis=0).std())
 
 
+def summarize_runs(runs: list[Record]) -> tuple[float, float, tuple[float, float]]:
+    """Return the mean over seeds and tools before and after training, and the latter's 95% interval."""
+    before, after = (
+        np.mean(list(read_scores(runs, moment).values()), axis=0) for moment in ("before", "after")
+    )
+    mean = fmean(average_tools(runs[0], after).values())
+    margin = estimate_margin(runs[0], after)
+    return fmean(average_tools(runs[0], before).values()), mean, (mean - margin, min(1.0, mean + margin))
+
+
 def render_row(label: str, run: Record, default: Record) -> str:
     """Return the line of one run, compared with its start or with the defaults' run of its seed."""
     seed = run["seed"]
@@ -72,7 +82,7 @@ def render_row(label: str, run: Record, default: Record) -> str:
         f"{fmean(average_tools(run, gain).values()):+.1f} ± {estimate_margin(run, gain):.1f}",
         f"{fmean(by_tool[:WEAKEST]):.2f}",
         f"{1 - before[unrelated].mean():.2f} to {1 - after[unrelated].mean():.2f}" if unrelated.any() else "",
-        f"{seed}: {run['minutes']:.0f} on {run['cores']}",
+        describe_time(run),
         f"{run['bytes'] / 1e6:.1f}",
         run["commit"],
     )

@@ -7,6 +7,7 @@ import random
 from pathlib import Path
 from typing import Any
 
+from scripts.scorecard.records import write_rows
 from symphony_fl.learning.skills.answers import extract_number
 from symphony_fl.learning.skills.metrics import gsm8k_answer
 
@@ -37,6 +38,5 @@ def prepare_gsm8k(data: Path, work: Path) -> dict[str, Any]:
         ]
         if argument == "test":
             rows = random.Random(0).sample(rows, min(len(rows), TEST_ROWS))
-        files[argument] = work / name
-        files[argument].write_text("".join(f"{json.dumps(row)}\n" for row in rows), encoding="utf-8")
+        files[argument] = write_rows(rows, work / name)
     return {**files, "reward": [f"{__file__}:reward_result"]}

@@ -15,7 +15,7 @@ from zlib import crc32
 from scripts.measure import ROOT
 from scripts.scorecard.alternatives import answer_untrained, classify_linearly, tag_linearly, write_plain_sql
 from scripts.scorecard.gsm8k import FORMAT_ONLY, prepare_gsm8k
-from scripts.scorecard.records import POOLED, SINGLE, Record
+from scripts.scorecard.records import POOLED, SINGLE, Record, write_rows
 from scripts.scorecard.tool_jobs import APPS_PROMPT, CONTROLS, HOME_PROMPT, prepare_apps, prepare_home
 
 MODEL, LARGER = (f"HuggingFaceTB/SmolLM2-{size}-Instruct" for size in ("135M", "1.7B"))
@@ -53,8 +53,8 @@ class Job:
 
     @property
     def is_default(self) -> bool:
-        """Whether the job changes no option but its privacy budget."""
-        return all(option.startswith("privacy.epsilon=") for option in self.options)
+        """Whether the job changes no option but its privacy budget and its system message."""
+        return all(option.startswith(("privacy.epsilon=", "tasks.system=")) for option in self.options)
 
 
 def prepare_assistant(data: Path, work: Path) -> dict[str, Any]:
@@ -136,9 +136,7 @@ def _read_questions(file: Path) -> list[dict[str, str]]:
 
 def _write_questions(rows: list[dict[str, str]], file: Path) -> Path:
     """Write questions in an order in which the first ones are a sample."""
-    rows = sorted(rows, key=lambda row: crc32(row["question"].strip().encode()))
-    file.write_text("".join(f"{json.dumps(row)}\n" for row in rows), encoding="utf-8")
-    return file
+    return write_rows(sorted(rows, key=lambda row: crc32(row["question"].strip().encode())), file)
 
 
 UNTRAINED = "untrained 1.7B model", partial(answer_untrained, LARGER)

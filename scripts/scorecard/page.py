@@ -12,7 +12,15 @@ from scripts.measure.paired import compute_margin, describe_difference
 from scripts.scorecard import by_tool
 from scripts.scorecard.by_database import describe_owners
 from scripts.scorecard.jobs import DATASETS, JOBS
-from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, Record, read_records, read_scores, select_runs
+from scripts.scorecard.records import (
+    ALTERNATIVE,
+    DEFAULTS,
+    Record,
+    describe_time,
+    read_records,
+    read_scores,
+    select_runs,
+)
 from symphony_fl.identity.endorsements import wilson_interval
 from symphony_fl.storage.folders import made
 
@@ -27,9 +35,12 @@ intervals over the rows. Questions with the same query count as one cluster.
 A start of 0.000 on 1,000 or more rows may come from a sample of 300.
 The difference, in points, is to the start, or for a control or an alternative to the defaults. Jobs with tools or
 ε begin after a supervised warm start on made-up rows. Linear models get all training rows, pooled and without privacy.
+
+Times include start-up and evaluation. "CPU" marks CPU minutes in float32, mostly on a 2 GHz Xeon, and "AMX" those with
+[bfloat16 products](hardware.md#mixed-precision-on-a-cpu) on a 2.6 GHz Xeon. "25 on 1" is elapsed minutes on one core.
 The 1.7B model runs in bfloat16 on CPUs with AMX, and otherwise in float32.
 
-| Job | Rows | Before | After | Difference | Seed: minutes on cores | MB sent per agent | Commit |
+| Job | Rows | Before | After | Difference | Seed: minutes | MB sent per agent | Commit |
 |---|---|---|---|---|---|---|---|
 {rows}
 {tools}
@@ -59,13 +70,6 @@ def compute_interval(runs: list[Record], clusters: list[int]) -> tuple[float, fl
     if clusters and (margin := compute_margin(scores, clusters)):
         rows = min(rows, round(rows * (compute_margin(scores) / margin) ** 2))
     return wilson_interval(float(scores.mean()), rows)
-
-
-def describe_time(run: Record) -> str:
-    """Return a run's seed with its CPU minutes, or else with its elapsed minutes and cores."""
-    if "cpu_minutes" in run:
-        return f"{run['seed']}: {run['cpu_minutes']:.0f} CPU"
-    return f"{run['seed']}: {run['minutes']:.0f} on {run['cores']}"
 
 
 def render_row(label: str, runs: list[Record], defaults: list[Record]) -> str:
@@ -157,10 +161,15 @@ def draw_figure(records: list[Record]) -> Figure:
         runs = select_runs(records, name, DEFAULTS)
         if others := select_runs(records, name, ALTERNATIVE):
             runs = [select_first_rows(run, len(others[0]["after"][0])) for run in runs]
-        before = average_scores(runs, "before")
-        after = average_scores(runs, "after")
+        if JOBS[name].is_by_tool:
+            before, after, interval = by_tool.summarize_runs(runs)
+            axes.text(1.02, index, "the untrained model", color="0.4", va="center", fontsize="small")
+        else:
+            before = average_scores(runs, "before")
+            after = average_scores(runs, "after")
+            interval = compute_interval(runs, runs[0].get("clusters", []))
         axes.hlines(index, before, after, color="0.8")
-        axes.hlines(index, *compute_interval(runs, runs[0].get("clusters", [])), color="C0", linewidth=2.5)
+        axes.hlines(index, *interval, color="C0", linewidth=2.5)
         axes.plot(before, index, "o", color="0.6", label="before", clip_on=False)
         axes.plot(after, index, "o", color="C0", label="after, with 95% interval")
         if others:

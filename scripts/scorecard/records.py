@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -37,3 +38,17 @@ def select_runs(records: list[Record], name: str, arm: str) -> list[Record]:
 def read_scores(records: list[Record], moment: str) -> dict[int, np.ndarray]:
     """Return by seed each test row's result `before` or `after`, averaged over the distinct adapters."""
     return {one["seed"]: np.mean([list(map(int, bits)) for bits in one[moment]], axis=0) for one in records}
+
+
+def describe_time(run: Record) -> str:
+    """Return a run's seed with its CPU minutes, or else with its elapsed minutes and cores."""
+    if "cpu_minutes" not in run:
+        return f"{run['seed']}: {run['minutes']:.0f} on {run['cores']}"
+    unit = "AMX" if run.get("autocast") else "CPU"
+    return f"{run['seed']}: {run['cpu_minutes']:.0f} {unit}"
+
+
+def write_rows(rows: Iterable[Mapping[str, Any]], file: Path) -> Path:
+    """Write a job's rows as JSON lines, and return the file."""
+    file.write_text("".join(f"{json.dumps(dict(row))}\n" for row in rows), encoding="utf-8")
+    return file

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import random
 import subprocess
 import sys
@@ -15,7 +14,7 @@ from scripts.scorecard.by_database import describe_questions, plan_pooled
 from scripts.scorecard.by_tool import describe_rows
 from scripts.scorecard.cpu_time import measure_cpu
 from scripts.scorecard.jobs import DATASETS, JOBS, MODEL
-from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, POOLED, SINGLE, Record, select_runs
+from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, POOLED, SINGLE, Record, select_runs, write_rows
 from symphony_fl.build.model_size import uses_autocast
 from symphony_fl.config.options import Recipe
 from symphony_fl.data.tables import read_table
@@ -66,9 +65,7 @@ def prepare_job(name: str, data: Path, work: Path) -> dict[str, Any]:
 def write_share(table: Path, seed: int, file: Path) -> Path:
     """Write as many random rows of a table as one agent has."""
     rows = list(read_table(str(table)))
-    share = random.Random(seed).sample(rows, len(rows) // AGENTS)
-    file.write_text("".join(f"{json.dumps(dict(row))}\n" for row in share), encoding="utf-8")
-    return file
+    return write_rows(random.Random(seed).sample(rows, len(rows) // AGENTS), file)
 
 
 def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: list[Record]) -> Record:

@@ -12,7 +12,7 @@ from typing import Any
 from scripts.assistant_server import find_id
 from scripts.convert_assistant import SLOTS, TEST_ROWS, read_requests
 from scripts.measure import ROOT
-from scripts.scorecard.records import POOLED
+from scripts.scorecard.records import POOLED, write_rows
 
 HOME_PROMPT = (
     "You control a home. Targets: Kitchen, Living Room, Bedroom, Garage, Office, Guest Room, First Floor, Upstairs, "
@@ -99,6 +99,4 @@ def _read_lines(path: Path) -> list[dict[str, Any]]:
 def _write_job(work: Path, servers: dict[str, Any], rows: list[dict[str, Any]]) -> dict[str, Any]:
     tools = work / "mcp.json"
     tools.write_text(json.dumps({"mcpServers": servers}))
-    test = work / "test.jsonl"
-    test.write_text("".join(f"{json.dumps(row)}\n" for row in rows))
-    return {"tools": tools, "test": test}
+    return {"tools": tools, "test": write_rows(rows, work / "test.jsonl")}

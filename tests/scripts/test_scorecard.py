@@ -132,7 +132,7 @@ def test_the_page_shows_the_records():
 
 def test_the_figure_shows_only_jobs_on_the_defaults():
     titles = {label.get_text() for label in draw_figure(RECORDS).axes[0].get_yticklabels()}
-    assert JOBS["private"].title in titles
+    assert {JOBS["private"].title, JOBS["home"].title} <= titles
     assert titles.isdisjoint({JOBS["private-grpo"].title, JOBS["cohorts"].title})
 
 
