@@ -87,7 +87,7 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
             arguments["data"] = write_share(arguments["data"], seed, work / name / f"share-{seed}.jsonl")
         with measure_cpu() as meter:
             if arm == POOLED and isinstance(arguments.get("data"), list):
-                sf.run(plan_pooled(arguments, overrides), seed=seed, folder=folder)
+                sf.run(plan_pooled(arguments, [*overrides, f"seed={seed}"]), folder=folder)
             else:
                 sf.train(overrides=overrides, seed=seed, folder=folder, **arguments)
         timing = {"cpu_minutes": round(meter.read_seconds() / 60, 1)}
