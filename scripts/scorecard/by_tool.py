@@ -58,13 +58,13 @@ def estimate_margin(record: Record, values: np.ndarray) -> float:
 
 
 def summarize_runs(runs: list[Record]) -> tuple[float, float, tuple[float, float]]:
-    """Return the mean over seeds and tools before and after training, and the latter's 95% interval."""
-    before, after = (
-        np.mean(list(read_scores(runs, moment).values()), axis=0) for moment in ("before", "after")
-    )
-    mean = fmean(average_tools(runs[0], after).values())
-    margin = estimate_margin(runs[0], after)
-    return fmean(average_tools(runs[0], before).values()), mean, (mean - margin, min(1.0, mean + margin))
+    """Return the mean over seeds and tools before and after training, and the span of the seeds' 95% intervals."""
+    first = runs[0]
+    before = [fmean(average_tools(first, one).values()) for one in read_scores(runs, "before").values()]
+    scores = read_scores(runs, "after").values()
+    after = np.array([fmean(average_tools(first, one).values()) for one in scores])
+    margins = np.array([estimate_margin(first, one) for one in scores])
+    return fmean(before), fmean(after), (min(after - margins), min(1.0, max(after + margins)))
 
 
 def render_row(label: str, run: Record, default: Record) -> str:

@@ -226,7 +226,6 @@ JOBS = {
         alternative=PLAIN_GRANITE,
     ),
     "wikisql-0.4": Job("One table, release 0.4", "wikisql", prepare_wikisql, {}, RELEASED_SQL, UNTRAINED),
-    "spider-0.4": Job("Several tables, release 0.4", "spider", prepare_spider, {}, RELEASED_SQL, UNTRAINED),
     "assistant": Job(
         "Requests that need two tools",
         "snips",

@@ -42,10 +42,13 @@ def read_scores(records: list[Record], moment: str) -> dict[int, np.ndarray]:
 
 def describe_time(run: Record) -> str:
     """Return a run's seed with its CPU minutes, or else with its elapsed minutes and cores."""
-    if "cpu_minutes" not in run:
-        return f"{run['seed']}: {run['minutes']:.0f} on {run['cores']}"
-    unit = "AMX" if run.get("autocast") else "CPU"
-    return f"{run['seed']}: {run['cpu_minutes']:.0f} {unit}"
+    if "cpu_minutes" in run:
+        time = f"{run['cpu_minutes']:.0f} CPU"
+    else:
+        time = f"{run['minutes']:.0f} on {run['cores']}"
+    if run.get("autocast"):
+        time += " (AMX)"
+    return f"{run['seed']}: {time}"
 
 
 def write_rows(rows: Iterable[Mapping[str, Any]], file: Path) -> Path:
