@@ -69,7 +69,7 @@ def play(build_model, tmp_path):
     ],
 )
 def test_sampling_over_turns_gives_the_probabilities_of_whole_rows(play, family):
-    rollout, rewards = play([*MIXED, SOLVE], family=family, rows=[0, 0, 0, 0, 11])
+    rollout, rewards = play([*MIXED, SOLVE], "model.autocast=false", family=family, rows=[0, 0, 0, 0, 11])
     assert rewards == [1, 0, 1, 0, 0]
     tokens = rollout.prompt_ids, rollout.prompt_mask, rollout.completion_ids, rollout.completion_mask
     with torch.no_grad():
