@@ -36,8 +36,9 @@ A start of 0.000 on 1,000 or more rows may come from a sample of 300.
 The difference, in points, is to the start, or for a control or an alternative to the defaults. Jobs with tools or
 ε begin after a supervised warm start on made-up rows. Linear models get all training rows, pooled and without privacy.
 
-Times include start-up and evaluation: "25 CPU" is CPU minutes, and "25 on 1" elapsed minutes on one core. "AMX" marks runs with
-[bfloat16 products](hardware.md#mixed-precision-on-a-cpu) on a 2.6 GHz Xeon. Their times do not compare with the others.
+Times include start-up and evaluation: "25 CPU" is CPU minutes, and "25 on 1" elapsed minutes on one core.
+"AMX" marks runs with [bfloat16 products](hardware.md#mixed-precision-on-a-cpu) on a 2.6 GHz Xeon, whose times do not
+compare with the others.
 The 1.7B model runs in bfloat16 on CPUs with AMX, and otherwise in float32.
 
 | Job | Rows | Before | After | Difference | Seed: minutes | MB sent per agent | Commit |

@@ -110,6 +110,8 @@ def test_the_recorded_settings_are_the_planned_ones(job, tmp_path, monkeypatch):
     file, rows = STAND_INS[job](tmp_path)
     model = save_chat_model(tmp_path / "model", "smollm2")
     options = [one for one in JOBS[job].options if not one.startswith("cohorts.")]  # here, there is one model
+    if JOBS[job].dataset == "defog":  # one per database
+        options.append("agents=5")
     files = [str(file)] if file else []
     request = TrainRequest(files, model, rows=rows, overrides=["tasks.held_out=4", *options])
     planned = select_settings(plan_training(request, lambda line: None))
