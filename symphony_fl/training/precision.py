@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from symphony_fl.build.checks import check_recipe
 from symphony_fl.build.model_size import (
     estimate_needed_bytes,
     list_precisions,
@@ -41,7 +42,7 @@ def suits_autocast(recipe: Recipe) -> bool:
     if not uses_autocast(changed):
         return False
     budget = choose_memory(changed, read_free_memory() // count_concurrent_agents(changed, count_cores()))
-    return estimate_needed_bytes(changed, measure_longest_sequence(changed)) <= budget
+    return estimate_needed_bytes(changed, measure_longest_sequence(check_recipe(recipe))) <= budget
 
 
 def choose_precision(

@@ -18,6 +18,7 @@ from symphony_fl.training.precision import choose_cpu_precision, choose_precisio
 BATCH_FACTORS = (4, 2)
 _BATCH_KEYS = ("learner.prompts", "learner.supervised")
 _PRECISION_REASON = "It is the preferred precision that fits this hardware."
+_AUTOCAST = Choice("model.autocast", True, "This CPU multiplies bfloat16 much faster than float32.")
 
 
 def fit_hardware(facts: Facts, draft: Draft) -> tuple[list[Choice], list[str]]:
@@ -30,12 +31,8 @@ def fit_hardware(facts: Facts, draft: Draft) -> tuple[list[Choice], list[str]]:
     else:
         precision, notes = choose_cpu_precision(facts.asked, facts.context.keys)
     choices = list(list_choices({"model": precision}, _PRECISION_REASON))
-    if not (accelerators or facts.has_other_models) and suits_autocast(
-        check_recipe(draft.apply(choices).recipe)
-    ):
-        choices.append(
-            Choice("model.autocast", True, "This CPU multiplies bfloat16 much faster than float32.")
-        )
+    if not (accelerators or facts.has_other_models) and suits_autocast(draft.apply(choices).recipe):
+        choices.append(_AUTOCAST)
     if accelerators and not (facts.source.rounds or facts.asked.privacy.epsilon):
         batch = _enlarge_batch(facts, draft.apply(choices).ignore(*_BATCH_KEYS))
         if not draft.apply(batch).departs(*_BATCH_KEYS):
