@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Any
 
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.hardware import Accelerator, has_amx
 from symphony_fl.learning.model.memory_budget import (
     PACKED_FROM,
+    PLAIN_ROPE_TYPES,
     ModelShape,
     estimate_minimum_bytes,
     has_only_attention,
@@ -49,10 +51,20 @@ def uses_autocast(recipe: Recipe) -> bool:
     metadata = read_model_metadata(model.name, model.revision)
     if metadata is None or metadata.has_experts:
         return False
-    config = metadata.config
+    return _has_plain_layers(metadata.config) and metadata.config.get("hidden_size", 0) >= PACKED_FROM
+
+
+def _has_plain_layers(config: Mapping[str, Any]) -> bool:
+    """Return whether `llama_forward` can run a model, as `reason_for_modules` decides once it is loaded."""
     family = config.get("model_type")
     is_dense_granite = family == "granitemoehybrid" and has_only_attention(config.get("layer_types"))
-    return (family == "llama" or is_dense_granite) and config.get("hidden_size", 0) >= PACKED_FROM
+    rope = config.get("rope_parameters") or config.get("rope_scaling") or {}
+    return (
+        (family == "llama" or is_dense_granite)
+        and rope.get("rope_type", rope.get("type", "default")) in PLAIN_ROPE_TYPES
+        and config.get("hidden_act", "silu") == "silu"
+        and not any(map(config.get, ("attention_bias", "mlp_bias", "attention_dropout")))
+    )
 
 
 def describe_precision(recipe: Recipe) -> str:

@@ -18,6 +18,7 @@ from symphony_fl.build.model_size import (
     estimate_needed_bytes,
     propose_settings,
     read_model_shape,
+    replace_model_options,
     uses_autocast,
 )
 from symphony_fl.build.placement import (
@@ -148,8 +149,16 @@ def plan_serving(recipe: Recipe, owner: Resources) -> Resources:
         elif not accelerators and device != "auto":
             logger.warning("model.device = %r: %s; using the CPU", device, probe_hardware().problem)
         owner = replace(owner, devices=(fitting[0].device if fitting else "cpu",))
-    check_budget(recipe, tokens, resolve_resources(recipe, owner))
+    check_budget(fit_autocast(recipe, owner), tokens, resolve_resources(recipe, owner))
     return owner
+
+
+def fit_autocast(recipe: Recipe, owner: Resources) -> Recipe:
+    """Return the recipe for serving, without `model.autocast` if its copies of the weights exceed the budget."""
+    needed = estimate_needed_bytes(recipe, recipe.learner.max_new_tokens + 1)
+    if recipe.model.autocast and 0 < resolve_resources(recipe, owner).memory < needed:
+        return replace_model_options(recipe, {"autocast": False})
+    return recipe
 
 
 def collect_resource_metrics(recipe: Recipe) -> dict[str, float]:

@@ -13,7 +13,7 @@ from pathlib import Path
 from symphony_fl.build.cohorts import restore_cohort
 from symphony_fl.build.components import install_sources, recipe_topology
 from symphony_fl.build.model_size import uses_autocast
-from symphony_fl.build.resources import apply_resources, get_local_device, plan_serving
+from symphony_fl.build.resources import apply_resources, fit_autocast, get_local_device, plan_serving
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.config.resources import Resources
@@ -181,7 +181,7 @@ def load_policy(recipe: Recipe, adapter: Path, placement: Resources) -> Policy:
         recipe.adapter.targets,  # PEFT rewrites the saved ones for experts and multimodal models
         revision=model.revision,
         layers=recipe.adapter.layers,
-        autocast=uses_autocast(recipe),
+        autocast=uses_autocast(fit_autocast(recipe, placement)),
     )
     policy.set(load_adapter(adapter, policy.layout))
     return policy

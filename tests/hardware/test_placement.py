@@ -13,7 +13,7 @@ import pytest
 from random_models import character_tokenizer
 
 from symphony_fl.build import resources as local
-from symphony_fl.build.model_size import estimate_needed_bytes, uses_autocast
+from symphony_fl.build.model_size import estimate_needed_bytes, replace_model_options, uses_autocast
 from symphony_fl.build.preflight import measure_longest_sequence
 from symphony_fl.build.resources import InsufficientMemoryError, plan_serving
 from symphony_fl.cli.main import main
@@ -281,7 +281,25 @@ def test_a_float32_model_multiplies_in_bfloat16_on_a_cpu_with_amx(use_machine, t
         plan(on_devices=True),
     ):
         assert not other.model.autocast
+    small = Resources(memory=7 * 10**9, at_once=1)
+    assert uses_autocast(local.fit_autocast(recipe, replace(small, memory=20 * GIB)))
+    assert not uses_autocast(local.fit_autocast(recipe, local.plan_serving(recipe, small)))
     hardware.CPU_INFO.write_text("flags : avx2\n")
     lines = []
     launcher.report_resources(recipe, plan_resources(recipe, in_process=False), lines.append)
     assert not uses_autocast(recipe) and "model.autocast has no effect" in lines[0]
+
+
+@pytest.mark.parametrize(
+    "change", [{"attention_bias": True}, {"hidden_act": "gelu"}, {"rope_scaling": {"type": "dynamic"}}]
+)
+def test_a_llama_that_needs_its_modules_stays_in_float32(use_machine, train, models, tmp_path, change):
+    use_machine([])
+    hardware.CPU_INFO.write_text("flags : avx2 amx_bf16 amx_tile\n")
+    recipe = train("1.1B", "model.dtype=float32", "limits.at_once=1", "model.autocast=true")
+    config = json.loads((models["1.1B"] / "config.json").read_text())
+    (tmp_path / "other").mkdir()
+    (tmp_path / "other/config.json").write_text(json.dumps(config | change))
+    (tmp_path / "other/model.safetensors").symlink_to(models["1.1B"] / "model.safetensors")
+    assert uses_autocast(recipe)
+    assert not uses_autocast(replace_model_options(recipe, {"name": str(tmp_path / "other")}))

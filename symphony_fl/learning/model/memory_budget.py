@@ -27,6 +27,8 @@ CPU_PASS_BYTES = 3 << 30
 CPU_PASS_TOKENS = 1024
 PACKED_FROM = 256  # the hidden size from which a model counts as wide; SmolLM2 has 576, the toy model 96
 QUERY_BLOCK = 1024  # longer inputs attend in blocks, which skip the keys after them
+# Their frequencies are the same for every input; "dynamic" and "longrope" change them with its length.
+PLAIN_ROPE_TYPES = ("default", "linear", "llama3", "yarn")
 
 _budget: int | None = None
 

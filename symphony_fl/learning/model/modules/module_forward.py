@@ -20,14 +20,17 @@ from symphony_fl.learning.model.forward import BudgetedForward, Cache, Forward, 
 from symphony_fl.learning.model.heap import checkpoint_layer, trim_heap
 from symphony_fl.learning.model.llama_forward import Factors, Llama, Multipliers
 from symphony_fl.learning.model.llama_weights import LlamaWeights
-from symphony_fl.learning.model.memory_budget import MemoryBudgetError, ModelShape, has_only_attention
+from symphony_fl.learning.model.memory_budget import (
+    PLAIN_ROPE_TYPES,
+    MemoryBudgetError,
+    ModelShape,
+    has_only_attention,
+)
 from symphony_fl.learning.model.model_metadata import read_context_length
 from symphony_fl.learning.model.modules.caches import OpaqueCache, can_fork_cache, create_cache
 from symphony_fl.learning.model.packed_linear import apply_linear, use_packed_weights
 
 _ADAPTER = "default"
-# Their frequencies are the same for every input; "dynamic" and "longrope" change them with its length.
-_ROPE_TYPES = ("default", "linear", "llama3", "yarn")
 
 
 def list_layers(model: torch.nn.Module) -> list[torch.nn.Module]:
@@ -236,7 +239,7 @@ def reason_for_modules(model: torch.nn.Module) -> str | None:
         return f"{type(inner).__name__} is not LlamaForCausalLM"
     config = inner.config
     rope = inner.model.rotary_emb.rope_type
-    if rope not in _ROPE_TYPES:
+    if rope not in PLAIN_ROPE_TYPES:
         return f"rotary embedding of type {rope}"
     if config.hidden_act != "silu":
         return f"activation {config.hidden_act}"
