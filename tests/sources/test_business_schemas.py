@@ -13,6 +13,7 @@ from symphony_fl.data.errors import DataError
 from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.sources.databases.answers import run_query
 from symphony_fl.sources.databases.generator import Generator
+from symphony_fl.sources.databases.grammar.analytics import ANALYTICAL_FORMS
 from symphony_fl.sources.databases.grammar.business import _ADDED
 from symphony_fl.sources.databases.grammar.requests import FORMS, compose_request
 from symphony_fl.sources.databases.grammar.wording import Wording
@@ -99,7 +100,9 @@ def test_irregular_plurals_link(sales, tmp_path):
     )
 
 
-@pytest.mark.parametrize("form", [form for forms in _ADDED.values() for form in forms])
+@pytest.mark.parametrize(
+    "form", [form for forms in (*_ADDED.values(), *ANALYTICAL_FORMS.values()) for form in forms]
+)
 def test_each_business_form_runs_and_passes_the_search(sales, form):
     rng = np.random.default_rng(0)
     queries = []
@@ -113,6 +116,17 @@ def test_each_business_form_runs_and_passes_the_search(sales, form):
     resolved = [resolve_query(sales, query) for query in queries[:4]]
     assert not any(one.guesses for one in resolved)
     assert sum(len(run_query(sales, one.sql).rows) for one in resolved)
+
+
+def test_a_generated_ratio_of_integers_keeps_its_fraction(sales):
+    rng = np.random.default_rng(0)
+    ratios = []
+    for _ in range(40):
+        with suppress(NoQuery):
+            query = compose_request(sales, "people", "count", rng, ANALYTICAL_FORMS)[1]
+            ratios.append(run_query(sales, resolve_query(sales, query).sql).rows[0][0])
+    assert 0.5 in ratios
+    assert not any(isinstance(ratio, int) for ratio in ratios)
 
 
 def test_a_self_join_is_generated_and_answered(sales):

@@ -39,6 +39,7 @@ INSERT INTO flights VALUES (1, 1, 2), (2, 1, 2), (3, 2, 1);
 INSERT INTO tickets VALUES (1, 1, 10), (2, 2, 20), (3, 3, 400);
 """
 COUNT = "SELECT COUNT(*) FROM customers"
+BY_KEY = "SELECT order_date FROM orders WHERE customer_id = 'Ada'"
 PLACED = (
     "How many orders were placed in 2023?",
     "SELECT COUNT(*) FROM orders WHERE strftime('%Y', order_date) = '2023'",
@@ -191,6 +192,7 @@ def test_a_timeout_is_reported(schema, monkeypatch, others, note):
         ("How many orders?", COUNT, ["SELECT COUNT(*) FROM orders"]),
         ("Which contain d?", f"{COUNT} WHERE name = 'd'", [f"{COUNT} WHERE name LIKE '%d%'"]),
         ("By age?", f"{COUNT} GROUP BY age", ["SELECT age, COUNT(*) FROM customers GROUP BY age"]),
+        ("Of Ada?", BY_KEY, ["SELECT order_date FROM orders WHERE name = 'Ada'"]),
         ("Different ages?", "SELECT age FROM customers", ["SELECT DISTINCT age FROM customers"]),
         ("In France?", f"{COUNT} WHERE EXISTS (SELECT * FROM orders)", []),
     ],
@@ -208,8 +210,10 @@ def test_another_table_does_not_change_what_a_name_means(schema):
 AGES = "SELECT age FROM customers"
 CUES = {  # words that go with an operation, and a query that has it
     "average": ("mean", "SELECT AVG(age) FROM customers"),
+    "division": ("ratio", "SELECT age / id FROM customers"),
     "all columns": ("details", "SELECT * FROM customers"),
     "sum": ("total", "SELECT SUM(age) FROM customers"),
+    "sum or addition": ("sum", "SELECT age + id FROM customers"),
     "count": ("how often", COUNT),
     "count or sum as output": ("how many", COUNT),
     "maximum or descending order": ("highest", f"{AGES} ORDER BY age DESC LIMIT 1"),
@@ -226,7 +230,7 @@ CUES = {  # words that go with an operation, and a query that has it
     "greater": ("above", f"{AGES} WHERE age > 3"),
     "less": ("fewer years than", f"{AGES} WHERE age < 3"),
     "inclusive bound": ("at most", f"{AGES} WHERE age <= 3"),
-    "range": ("between", f"{AGES} WHERE age BETWEEN 3 AND 4"),
+    "range": ("between 3 and 4", f"{AGES} WHERE age BETWEEN 3 AND 4"),
     "intersection": ("both", f"{AGES} INTERSECT {AGES}"),
 }
 
@@ -257,6 +261,14 @@ def test_each_cue(schema, monkeypatch, name):
         ("How many?", COUNT, ["added table"]),
         ("How many per age?", f"{COUNT} GROUP BY age", ["unnamed groups"]),
         ("Ages", "SELECT age, age FROM customers", ["repetition"]),
+        ("Order dates of Ada", BY_KEY, ["name for a key"]),
+        ("Ages from the highest to the lowest", f"{AGES} ORDER BY age DESC", []),
+        ("Ages, smallest first", f"{AGES} ORDER BY age", []),
+        ("Ages, smallest first", f"{AGES} ORDER BY age LIMIT 1", ["added operation"]),
+        ("Ages from oldest to youngest", f"{AGES} ORDER BY age DESC", []),
+        ("Ages in 10 years", "SELECT age + 10 FROM customers", []),
+        ("The gap between the highest and the lowest age", "SELECT MAX(age) - MIN(age) FROM customers", []),
+        ("How many customers in total, over all?", COUNT, []),
         ("Ages in April 2023", f"{AGES} WHERE strftime('%Y-%m', order_date) = '2023-04'", []),
     ],
 )

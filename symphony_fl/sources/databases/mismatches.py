@@ -22,6 +22,7 @@ PENALTIES = {
     "added name": 1.0,
     "missing value": 2.2,
     "added value": 1.2,
+    "name for a key": 2.2,
     "missing operation": 2.0,
     "added operation": 0.5,
     "added table": 1.0,
@@ -34,11 +35,18 @@ PENALTIES = {
 _HIGH = "most|max|maximum|(high|larg|great|bigg|long|heavi|tall)est"
 _LOW = "least|min|minimum|(low|small|few|short|light|cheap)est"
 _MORE = (
-    "above|over|after|exceed\\w*|at_least|(more|greater|higher|larger|bigger|longer|later)( \\w+){0,2} than"
+    "above|over(?! (all|the|time)\\b)|after|exceed\\w*|at_least|"
+    "(more|greater|higher|larger|bigger|longer|later)( \\w+){0,2} than"
 )
 _LESS = "below|under|before|at_most|(less|fewer|lower|smaller|shorter|earlier)( \\w+){0,2} than"
 _EXTREME = "\\w+est|most|least|top|first|last|worst"
 _SORT = "sort\\w*|order|ordered|rank\\w*|alphabetic\\w*"
+_RATIO = "ratios?|proportions?|fractions?|percentages?"
+_ORDERS = {  # whose superlatives name a direction, and ask for no extreme
+    "descending": f"({_HIGH})( \\w+){{0,3}} to (the )?({_LOW})|({_HIGH}) first$",
+    "ascending": f"({_LOW})( \\w+){{0,3}} to (the )?({_HIGH})|({_LOW}) first$",
+    "sorted directed": "\\w+est to (the )?\\w+est",  # "oldest" can be the highest age or the lowest date
+}
 
 
 class _Cue(NamedTuple):
@@ -57,16 +65,18 @@ class _Cue(NamedTuple):
 
 
 _CUES = {
-    "average": _Cue(sql=r"avg\(", asking="average|mean", allowing="avg"),
+    "average": _Cue(sql=r"avg\(", asking="average|mean", allowing=f"avg|share|{_RATIO}"),
+    "division": _Cue(sql=r" / |avg\(", asking=f"{_RATIO}|divided"),
     "all columns": _Cue(sql=r"^select \*", allowing="info\\w*|details?|everything|data|records?|rows?"),
     "sum": _Cue(
         sql=r"sum\(",
-        asking="sum|total(?! (number|count))",
-        allowing="total|many|much|number|combined|overall|most|top",
+        allowing=f"sum|total|many|much|number|combined|overall|most|top|share|{_RATIO}",
     ),
+    "sum or addition": _Cue(sql=r"sum\(| \+ ", asking="sum|(?<!in )total(?! (number|count))"),
     "count": _Cue(
         sql=r"count\(",
-        allowing="many|numbers?|counts?|most|least|fewest|than|at_\\w+|more|only|exactly|often|frequen\\w+",
+        allowing="many|numbers?|counts?|most|least|fewest|than|at_\\w+|more|only|exactly|often|frequen\\w+|"
+        f"share|{_RATIO}",
     ),
     "count or sum as output": _Cue(
         sql=r"^select((?! from ).)*(count|sum)\(",
@@ -75,7 +85,7 @@ _CUES = {
     "maximum or descending order": _Cue(
         sql=r"max\(| desc\b",
         asking=f"{_HIGH}|descending|decreasing|reverse\\w*",
-        allowing=f"(?!{_LOW})({_EXTREME})|high|old|desc|any|all",
+        allowing=f"(?!{_LOW})({_EXTREME})|high|old|desc|directed|any|all",
     ),
     "minimum or ascending order": _Cue(
         sql=r"min\(|order by (?!.* desc\b)",
@@ -113,10 +123,10 @@ _CUES = {
     "less": _Cue(sql=r" <=? ", asking=_LESS, allowing=f"(?!{_MORE})\\w+er|less|until|prior|up to|no|not"),
     "inclusive bound": _Cue(
         sql=r" [<>]= ",
-        asking="at_least (?!one|1)\\w+|at_most|or (more|less|fewer)",
+        asking="at_least (?!one|1)\\w+|at_most|or (more|less|fewer)(?! than)",
         allowing="at_least|or|no|not|since|up to|between",
     ),
-    "range": _Cue(sql=r" between ", asking="between", allowing="from|range"),
+    "range": _Cue(sql=r" between ", asking="between( \\w+){0,2} \\d\\w*", allowing="between|from|range"),
     "intersection": _Cue(sql=r"intersect", asking="both", allowing="and|also"),
 }
 
@@ -129,6 +139,8 @@ class Question:
         self.words = split_words(text)
         self.terms = list_terms(text, has_topics=False)
         self.text = re.sub(r"\bat (least|most)\b", r"at_\1", " ".join(self.words))
+        for order, pattern in _ORDERS.items():
+            self.text = re.sub(rf"\b({pattern})\b", order, self.text)
         self.words += tuple(str(NUMBERS.index(word)) for word in self.words if word in NUMBERS)
         months = [f"{number:02}" for number, name in enumerate(MONTHS, start=1) if name in self.words]
         self.cells = [
@@ -157,14 +169,18 @@ class Question:
             join.set("on", None)
         used = " ".join(node.name for node in tree.find_all(exp.Identifier, exp.Literal))
         literals = [split_words(node.name) for node in tree.find_all(exp.Literal) if _is_value(node)]
+        constants = [split_words(node.name) for node in tree.find_all(exp.Literal) if _is_operand(node)]
         shown = {node.name.lower() for node in tree.find_all(exp.Column) if not _is_implied(node)}
         counts: Counter[str] = Counter()
         counts["missing name"] = len(self.named - list_terms(used, has_topics=False))
         counts["added name"] = sum(
             not self._mentions(one) for one in set(query.columns) if one.name.lower() in shown
         )
-        counts["missing value"] = sum(not _uses_value(value, literals, shown) for value in self.values)
+        counts["missing value"] = sum(
+            not _uses_value(value, literals + constants, shown) for value in self.values
+        )
         counts["added value"] = sum(not self._has_value(literal) for literal in literals)
+        counts["name for a key"] = sum(bool(self.find_named_rows(node)) for node in tree.find_all(exp.EQ))
         counts["repetition"] = len(tree.selects) - len(set(tree.selects))
         owners = {name.lower() for name in (*self.tables, *(column.table for column in query.columns))}
         starts = [node.name.lower() for node in tree.find_all(exp.From) if self.schema.find_table(node.name)]
@@ -174,6 +190,26 @@ class Question:
         )
         counts.update(self._compare_operations(tree, used))
         return counts
+
+    def find_named_rows(self, equality: Any) -> list[Column]:
+        """Return the columns that hold a text which a foreign key is wrongly equated with.
+
+        In `country_id = 'Peru'`, the text names a row of the table that the key refers to.
+        """
+        key = equality.this
+        if not (isinstance(key, exp.Column) and equality.expression.is_string):
+            return []
+        text = equality.expression.name
+        holders = [column for column, cell in self.cells if cell.casefold() == text.casefold()]
+        if any(column.name.lower() == key.name.lower() for column in holders):
+            return []
+        parents = {}
+        for link in self.schema.links:
+            if [name.lower() for name in link.columns] == [key.name.lower()]:
+                parents[link.parent] = link.targets[0]
+        if any(parents.get(column.table) == column.name for column in holders):
+            return []
+        return [column for column in holders if column.table in parents]
 
     def _compare_operations(self, tree: Any, used: str) -> Counter[str]:
         """Count the operations that a query misses or adds. `used` holds its names and values."""
@@ -223,6 +259,11 @@ def _has_cue(pattern: str, text: str) -> bool:
 def _is_value(literal: Any) -> bool:
     """Return whether a question would state a literal, unlike a date format or the 1 of `LIMIT 1`."""
     return isinstance(literal.parent, exp.Predicate | exp.Neg | exp.Limit) and literal.name not in ("0", "1")
+
+
+def _is_operand(literal: Any) -> bool:
+    """Return whether a literal is part of a calculation. A question may state it, or only imply it."""
+    return isinstance(literal.parent, exp.Add | exp.Sub | exp.Mul | exp.Div)
 
 
 def _is_implied(column: Any) -> bool:

@@ -11,7 +11,7 @@ from symphony_fl.learning.executors.sql import parse
 from symphony_fl.sources.databases.mismatches import Question
 from symphony_fl.sources.databases.names import contains_words, quote_cell, quote_name, split_words
 from symphony_fl.sources.databases.resolver import resolve_query
-from symphony_fl.sources.databases.syntax import convert_quoted_texts, write_short
+from symphony_fl.sources.databases.syntax import convert_quoted_texts, identify, write_short
 
 
 def list_repairs(question: Question, query: str) -> list[str]:
@@ -24,6 +24,7 @@ def list_repairs(question: Question, query: str) -> list[str]:
     ):
         return []
     trees = [*_add_values(question, tree), *_change_table(question, tree), *_match_parts(question, tree)]
+    trees += _look_up_names(question, tree)
     groups = [one for one in (tree.args.get("group") or exp.Group()).expressions if one not in tree.selects]
     if groups and all(one.find(exp.AggFunc) for one in tree.selects):
         trees.append(tree.select(*groups, *tree.selects, append=False))
@@ -38,6 +39,15 @@ def _add_values(question: Question, tree: Any) -> Iterator[Any]:
     for column, cell in question.cells:
         if not any(contains_words(literal, split_words(cell)) for literal in used):
             yield tree.where(f"{quote_name(column.name)} = {quote_cell(cell)}", dialect="sqlite")
+
+
+def _look_up_names(question: Question, tree: Any) -> Iterator[Any]:
+    """Compare a row's name with the column that holds it, instead of with a key that refers to the row."""
+    for index, equality in enumerate(tree.find_all(exp.EQ)):
+        for column in question.find_named_rows(equality):
+            changed = tree.copy()
+            list(changed.find_all(exp.EQ))[index].set("this", exp.column(identify(column.name)))
+            yield changed
 
 
 def _change_table(question: Question, tree: Any) -> Iterator[Any]:

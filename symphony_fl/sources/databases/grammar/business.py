@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable
 from functools import partial
 
+from symphony_fl.sources.databases.grammar.analytics import ANALYTICAL_FORMS
 from symphony_fl.sources.databases.grammar.requests import (
     FORMS,
     Forms,
@@ -206,5 +207,7 @@ _ADDED: Forms = {
     },
     "join": {partial(_list, _draw_parent): 6, partial(_count, _draw_parent): 3, _look_up_parent: 3},
 }
-BUSINESS_FORMS: Forms = {shape: forms | _ADDED.get(shape, {}) for shape, forms in FORMS.items()}
+BUSINESS_FORMS: Forms = {
+    shape: forms | _ADDED.get(shape, {}) | ANALYTICAL_FORMS.get(shape, {}) for shape, forms in FORMS.items()
+}
 """All forms of each shape. Few tables allow the added ones, so those are rarer than their weights suggest."""

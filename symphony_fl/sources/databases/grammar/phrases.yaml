@@ -100,6 +100,21 @@ rules:
   overall: "[<aggregate>|<one> {a}]"
   measure each: "[<one> {a} <each> {g}|<one> {a} [per|by] {g}|for each {g}, <one> {a}]"
 
+  measure: "[<one> {a}|<one> {a}|[compute|calculate] the {a}]"
+  ratio: "[ratio of {p} to {q}|ratio of {p} to {q}|ratio of [the|] {p} to the {q}|ratio between {p} and {q}|{p} divided by [the|] {q}]"
+  "+": "[sum of {p} and {q}|{p} plus {q}|{p} and {q} added together]"
+  "-": "[difference between [the|] {p} and [the|] {q}|{p} minus [the|] {q}]"
+  days: "[number of days|time in days|days] [between the {p} and the {q}|from {p} to {q}]"
+  spread: "[difference|gap] between the <MAX> and the <MIN> {c}"
+  amount: "[|<number> of] {xs}"
+  kinds: "[|number of] <distinct> {cs}"
+  share: "[[proportion|fraction|share] of {xs}|[proportion|ratio] of {xs} to [all|the total number of] {nouns}]"
+  result: "[that|this|the] [number|value|result|figure]"
+  by result DESC: "[<sorted> [from highest to lowest|from most to least|in descending order|highest first]|<sorted> by <result> [in descending order|descending|, largest first]|[,|] in descending order]"
+  by result ASC: "[<sorted> [from lowest to highest|from least to most|in ascending order|lowest first]|<sorted> by <result> [in ascending order|ascending|, smallest first]|[,|] in ascending order]"
+  top groups: "[<many> top {n} {gs} [by|in terms of] {a}|which {n} {gs} have the <DESC> {a}|<many> {n} {gs} with the <DESC> {a}]"
+  top groups with measure: "<top groups>[, and what is that number for each|, along with <result>|? <tell> the {a} too]"
+
 # By a word of a column's name: the comparatives, then the superlatives.
 adjectives:
   age: [older, younger, oldest, youngest]

@@ -303,7 +303,7 @@ def _show_measure(wording: Wording, measure: str, probability: float) -> tuple[s
     return "", []
 
 
-def _group(subject: Subject, form: str) -> Pair:
+def group_rows(subject: Subject, form: str) -> Pair:
     """Draw a measure per value of a column: for `each` value, the `top` one, or those `having` some bound."""
     wording = subject.wording
     key = subject.take(is_category, _P_FAR_GROUP_KEY)
@@ -342,8 +342,8 @@ def _group(subject: Subject, form: str) -> Pair:
     return question + ending, write_select(subject, [key], *shown) + group_by + clause
 
 
-def _group_related(subject: Subject, form: str) -> Pair:
-    """Draw a measure of each row's related rows, in the forms of `_group`."""
+def group_related_rows(subject: Subject, form: str) -> Pair:
+    """Draw a measure of each row's related rows, in the forms of `group_rows`."""
     wording = subject.wording
     table = choose(subject.rng, subject.list_related(to_many=True))
     subject.join(table)
@@ -433,14 +433,14 @@ FORMS: Forms = {
     "aggregate": {_aggregate: 9},
     "order": {_sort: 6, _rank: 9},
     "group": {
-        partial(_group, form="each"): 7,
-        partial(_group, form="top"): 5,
-        partial(_group, form="having"): 3,
+        partial(group_rows, form="each"): 7,
+        partial(group_rows, form="top"): 5,
+        partial(group_rows, form="having"): 3,
     },
     "join": {
-        partial(_group_related, form="each"): 3,
-        partial(_group_related, form="top"): 4,
-        partial(_group_related, form="having"): 3,
+        partial(group_related_rows, form="each"): 3,
+        partial(group_related_rows, form="top"): 4,
+        partial(group_related_rows, form="having"): 3,
         partial(_list, counts=(0, 0, 0, 0, 0, 1), condition="relate"): 5,
         _intersect: 3,
         _subtract: 1,

@@ -29,6 +29,7 @@ _RULE = re.compile(r"<([\w ]+)>")
 # Probabilities
 _P_OMIT_TABLE_NAME = 0.7
 _P_INVERT_OF = 0.3  # "birth date" for "date of birth"
+_P_NUMBER_OF = 0.6  # "number of reviews" for "review count"
 _P_DIGIT_AS_WORD = 0.3
 _P_UNPUNCTUATED = 0.08
 _P_DROP_WORD = 0.25
@@ -105,6 +106,9 @@ class Wording:
         """Return words for a column, usually without its table's name."""
         words = spell_name(column.name).split()
         table = _split_table(column.table)
+        counted = self.schema.reading.asks_business and _name_counted_things(column)
+        if counted and self.flip(_P_NUMBER_OF):
+            return f"number of {counted}"
         others = [
             spell_name(one.name).split() for one in self.schema.tables[column.table].columns if one != column
         ]
@@ -154,6 +158,14 @@ class Wording:
                 varied[index] = self.expand(synonyms[word])
         is_clear = len("".join(varied)) > 3 and not any(set(varied) <= set(other) for other in others)
         return " ".join(varied if is_clear else words)
+
+
+def _name_counted_things(column: Column) -> str:
+    """Return `reviews` for a number such as `review_count` or `num_reviews`, or else an empty text."""
+    match = re.fullmatch(r"(?:num|no|number|count) (?:of )?(.+)|(.+) (?:count|num)", spell_name(column.name))
+    if column.kind != "number" or not match:
+        return ""
+    return match[1] or pluralize(match[2])
 
 
 def _split_table(name: str) -> list[str]:
