@@ -100,6 +100,18 @@ def test_irregular_plurals_link(sales, tmp_path):
     )
 
 
+def test_a_key_named_by_its_tables_initial_links_from_any_position(tmp_path):
+    script = """
+    CREATE TABLE users (login, uid);
+    CREATE TABLE user_posts (title, uid);
+    INSERT INTO users VALUES ('ada', 1), ('bo', 2);
+    INSERT INTO user_posts VALUES ('Hello', 1), ('Goodbye', 2);
+    """
+    file = run_script(tmp_path / "a.db", script)
+    assert [link.to_sql() for link in load_schema(file, FULL).links] == ["user_posts.uid = users.uid"]
+    assert not load_schema(file, RELEASED).links
+
+
 @pytest.mark.parametrize(
     "form", [form for forms in (*_ADDED.values(), *ANALYTICAL_FORMS.values()) for form in forms]
 )

@@ -67,9 +67,9 @@ def find_links(
     add(infer_links(tables, links), "names")
     stored = {name: table for name, table in tables.items() if not table.is_view}
     if reading.is_full and len(stored) < len(tables):  # so that no view takes the place of a table
-        add(infer_keys(database, stored, links), "values")
+        add(infer_keys(database, stored, links, with_initials=True), "values")
     if reading.linking != "words":
-        add(infer_keys(database, tables, links), "values")
+        add(infer_keys(database, tables, links, with_initials=reading.is_full), "values")
     if reading.is_full and len(stored) <= MAX_TABLES:
         add(_infer_by_nouns(database, stored, links), "similar names and values")
     linked = {name for link in links for name in (link.child, link.parent)}
@@ -122,8 +122,13 @@ def infer_links(tables: dict[str, Table], declared: Sequence[Link]) -> Iterator[
                 yield Link(table.name, (column.name,), target.table, (target.name,))
 
 
-def infer_keys(database: Database, tables: dict[str, Table], links: Sequence[Link]) -> Iterator[Link]:
-    """Yield a link for each column that has none, and whose values are those of another table's key."""
+def infer_keys(
+    database: Database, tables: dict[str, Table], links: Sequence[Link], *, with_initials: bool = False
+) -> Iterator[Link]:
+    """Yield a link for each column that has none, and whose values are those of another table's key.
+
+    If `with_initials`, a column such as `uid` of `users` is a key in any position.
+    """
     tables = tables if len(tables) <= MAX_TABLES else {}
     taken = {(link.child, name) for link in links for name in link.columns}
     linked = {frozenset((link.child, link.parent)) for link in links}
@@ -148,6 +153,7 @@ def infer_keys(database: Database, tables: dict[str, Table], links: Sequence[Lin
         for one in columns
         if tables[one.table].primary == (one.name,)
         or (_SUFFIX.search(spell_name(one.name)) and (one == tables[one.table].columns[0] or rank(one)[0]))
+        or (with_initials and one.name.lower() == f"{one.table[:1].lower()}id")
         if len(set(one.cells)) == len(one.cells)
     ]
     keys.sort(key=rank, reverse=True)
