@@ -151,7 +151,7 @@ def _run(folder: Path, recipe_file: str, template: Template) -> None:
         nodes, read_resources(folder).at_once or recipe.limits.at_once or cores(), template.hire
     )
     with claimed(run):
-        run_rounds(one_node_each(grid, recipe), run)
+        run_rounds(one_node_each(grid, recipe, run.folder), run)
     grid.close()
 
 

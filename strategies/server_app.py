@@ -101,16 +101,16 @@ def main(grid: Grid, context: Context) -> None:
             with record_contact(folder, grid.get_node_ids):
                 run_rounds(RetryGrid(watched, most=recipe.limits.round_timeout), run)
         else:
-            run_rounds(one_node_each(grid, recipe), run)
+            run_rounds(one_node_each(grid, recipe, folder), run)
     if not has_launcher:
         log_summary(folder)
 
 
-def one_node_each(grid: Grid, recipe: Recipe) -> Grid:
-    """Wrap a local grid so that every agent has its own node id and replies count towards the progress."""
+def one_node_each(grid: Grid, recipe: Recipe, folder: Path | None = None) -> Grid:
+    """Wrap a local grid so that every agent has its own node id, and the run in `folder` shows its progress."""
     if recipe.agents_per_node > 1:
         grid = MultiplexGrid(grid, recipe.agents_per_node)
-    return ProgressGrid(grid, recipe.rounds)
+    return ProgressGrid(grid, recipe.rounds, folder)
 
 
 def run_rounds(grid: Grid, run: Run) -> None:

@@ -27,6 +27,7 @@ from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import MIN_SUPPORT
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.reward_functions import clean_metric_name
+from symphony_fl.storage.answer_counts import write_answer_count
 from symphony_fl.storage.completions import Completion
 
 BATCH = 256
@@ -151,23 +152,31 @@ def answer_tasks(
     by_length = sorted(range(len(tasks)), key=lambda index: -len(tasks[index].prompt))
     form = task_form(recipe)
     base = policy.base
+    key = f"{policy.base.digest.hex()}-{digest(policy.get()).hex()}-{hash_tasks(tasks)}-{max_new_tokens}-{with_loss:d}"
+
+    def report_progress(part: int, answered: int) -> None:
+        if shared:
+            write_answer_count(shared, key, part, answered, len(tasks))
 
     def answer_part(part: int) -> dict[str, Any]:
         indices = sorted(by_length[part * len(tasks) // count : (part + 1) * len(tasks) // count])
         chosen = [tasks[index] for index in indices]
         skips: Counter[str] = Counter()
-        answers = dict(
-            answer_greedily(
-                policy.forward(train=False),
-                base.tokenizer,
-                chosen,
-                [form.prompt(base, task) for task in chosen],
-                max_new_tokens=max_new_tokens,
-                batch_size=BATCH,
-                skips=skips,
-                end_ids=base.end_ids,
-            )
-        )
+        answers: dict[int, GreedyAnswer] = {}
+        report_progress(part, 0)
+        for index, answer in answer_greedily(
+            policy.forward(train=False),
+            base.tokenizer,
+            chosen,
+            [form.prompt(base, task) for task in chosen],
+            max_new_tokens=max_new_tokens,
+            batch_size=BATCH,
+            skips=skips,
+            end_ids=base.end_ids,
+        ):
+            answers[index] = answer
+            report_progress(part, len(answers))
+        report_progress(part, len(chosen))  # with the skipped tasks
         take_reward_metrics(recipe.tasks.skills)  # they would count towards the next training round
         stride = math.ceil(len(tasks) / max(LOSS_ROWS, recipe.tasks.validation * len(recipe.tasks.rows))) or 1
         targets = [chosen[index] for index in sorted(answers)[::stride]] if with_loss else []
@@ -177,7 +186,6 @@ def answer_tasks(
             "loss": measure_loss(policy, grpo_settings(recipe), targets) if targets else (0.0, 0),
         }
 
-    key = f"{policy.base.digest.hex()}-{digest(policy.get()).hex()}-{hash_tasks(tasks)}-{max_new_tokens}-{with_loss:d}"
     parts = compute_parts(shared, key, count, answer_part)
     loss, tokens = (sum(part["loss"][index] for part in parts) for index in (0, 1))
     return Answers(

@@ -2,13 +2,15 @@
 
 Strategies with a round barrier send a round's messages in one call and get the replies once all have arrived. This
 grid counts the replies as they arrive. Messages sent one at a time belong to agents without a round barrier: for
-those, only whole rounds are reported (`recorder.py`).
+those, only whole rounds are reported (`recorder.py`). In a simulation, it also counts an evaluation's answers.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from logging import INFO, getLogger
+from pathlib import Path
+from time import monotonic
 
 from flwr.app import Message
 from flwr.common import log
@@ -16,8 +18,11 @@ from flwr.serverapp import Grid
 
 from clients.protocol.messages import CONFIG, ROUND
 from strategies.grids.wrapper import GridWrapper
+from symphony_fl.launch.progress import ANSWERS, STEP, Step
 from symphony_fl.launch.progress import ROUND as KINDS
-from symphony_fl.launch.progress import STEP, Step
+from symphony_fl.storage.answer_counts import read_answer_counts
+
+COUNT_SECONDS = 5.0  # between two readings of the answers' counts
 
 
 def tell(step: Step) -> None:
@@ -37,13 +42,20 @@ class ProgressGrid(GridWrapper):
     ----------
     grid : the wrapped grid
     rounds : the run's total number of rounds
+    folder : the directory of a simulation
+    clock : returns monotonic seconds
     """
 
     pause_seconds = 0.1
 
-    def __init__(self, grid: Grid, rounds: int) -> None:
-        super().__init__(grid)
+    def __init__(
+        self, grid: Grid, rounds: int, folder: Path | None = None, *, clock: Callable[[], float] = monotonic
+    ) -> None:
+        super().__init__(grid, clock=clock)
         self._rounds = rounds
+        self._folder = folder
+        self._counts: tuple[int, int] | None = None
+        self._counts_due = clock() + COUNT_SECONDS
         self._waiting: set[str] = set()
         self._step: Step | None = None
 
@@ -69,7 +81,18 @@ class ProgressGrid(GridWrapper):
             step = self._step
             self._step = Step(step.stage, step.of - len(self._waiting), step.of, step.round, step.rounds)
             tell(self._step)
+        self._report_answers()
         return replies
+
+    def _report_answers(self) -> None:
+        """Log the number of answers if it has changed."""
+        if self._folder is None or self._clock() < self._counts_due:
+            return
+        self._counts_due = self._clock() + COUNT_SECONDS
+        counts = read_answer_counts(self._folder)
+        if counts is not None and counts != self._counts:
+            self._counts = counts
+            tell(Step(ANSWERS, *counts))
 
 
 def _read_round(message: Message) -> int | None:

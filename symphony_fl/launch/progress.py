@@ -31,6 +31,7 @@ STARTING = {
     "stop": "stopping",
 }
 AGENTS, FIGURES_STAGE = "agents", "figures"
+ANSWERS = "answers"  # of a simulation's current evaluation
 NETWORK = "network"  # observed by the launcher (`reachability.py`), never logged
 ROUND = {"train": "have trained", "evaluate": "are evaluated"}
 
@@ -42,9 +43,9 @@ class Step:
     Attributes
     ----------
     stage
-        A key of `STARTING` or `ROUND`, or `FIGURES_STAGE` when a round is over.
+        A key of `STARTING` or `ROUND`, `ANSWERS`, or `FIGURES_STAGE` when a round is over.
     done, of
-        Agents that are through with the stage, and how many there are.
+        Agents that are through with the stage, and how many there are. For `ANSWERS`, tasks.
     round, rounds
         The round it belongs to, 0 before the first, and how many there are.
     figures
@@ -89,7 +90,7 @@ def read_step(line: str) -> Step | None:
     metrics = values.pop("figures", {})
     if (
         not isinstance(stage, str)
-        or stage not in {*STARTING, *ROUND, FIGURES_STAGE}
+        or stage not in {*STARTING, *ROUND, ANSWERS, FIGURES_STAGE}
         or not isinstance(metrics, dict)
     ):
         return None
@@ -120,6 +121,7 @@ class Watch:
     def __init__(self, now: float) -> None:
         self.step: Step | None = None
         self.network = Step(NETWORK)
+        self._answers = Step(ANSWERS)
         self.figures: dict[str, float] = {}
         self.round = 0  # the last finished round
         self.rounds = 0
@@ -134,6 +136,9 @@ class Watch:
             if step.details:
                 self._advance(step, now)
             return False
+        if step.stage == ANSWERS:
+            self._answers = step
+            return False
         if step.stage == FIGURES_STAGE:
             self.figures |= step.figures
             if not self.network.details:  # autonomous agents are ahead of their metrics
@@ -147,6 +152,7 @@ class Watch:
         new = previous is None or (previous.stage, previous.round) != (step.stage, step.round)
         if new:
             self._since = now
+            self._answers = Step(ANSWERS)
         return new
 
     def _advance(self, step: Step, now: float) -> None:
@@ -177,9 +183,18 @@ class Watch:
         """Describe the current activity and its timing in one line."""
         if self.network.problem:
             return f"last known: {self.what()}; server {self.network.problem}"
-        return ", ".join(
-            part for part in (self.what(), f"{now - self._since:.0f} s", self._format_time_left(now)) if part
+        parts = (
+            self.what(),
+            self._format_answers(),
+            f"{now - self._since:.0f} s",
+            self._format_time_left(now),
         )
+        return ", ".join(filter(None, parts))
+
+    def _format_answers(self) -> str:
+        """Describe an unfinished evaluation, if there is one."""
+        answers = self._answers
+        return f"{answers.done:,} of {answers.of:,} answers" if answers.done < answers.of else ""
 
     def what(self) -> str:
         """Describe the current activity."""

@@ -8,6 +8,7 @@ adapter_files.py  settings of a saved PEFT adapter
 checkpoints.py    checksums and adapter of an agent's state file
 best_adapter.py   the adapter that scored best in validation; validation_scores.py: the scores by round
 verdicts.py       a sample of accepted and rejected proposals; completions.py: of completions
+answer_counts.py  the progress of an evaluation
 transcripts.py    episodes as text
 cohort.py         the base model that an agent took
 versions.py       versions of the stored formats

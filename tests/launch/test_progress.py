@@ -66,6 +66,18 @@ def test_a_watch_reports_the_stage_and_its_duration() -> None:
     assert watch.what() == "round 3/15: 3 of 4 agents have trained"
 
 
+def test_a_watch_counts_the_answers_of_an_unfinished_evaluation() -> None:
+    watch = Watch(0.0)
+    watch.hear(Step("evaluate", 0, 4, 0, 15), 0.0)
+    assert not watch.hear(read_step(Step("answers", 120, 3080).line()), 5.0)
+    assert watch.status(9.0) == "before round 1: 0 of 4 agents are evaluated, 120 of 3,080 answers, 9 s"
+    watch.hear(Step("answers", 3080, 3080), 10.0)
+    assert "answers" not in watch.status(11.0)
+    watch.hear(Step("answers", 5, 64), 12.0)
+    watch.hear(TRAIN, 13.0)
+    assert "answers" not in watch.status(14.0)
+
+
 def test_asynchronous_runs_leave_the_starting_stage() -> None:
     watch = Watch(0.0)
     watch.hear(Step("agents", 0, 1), 0.0)

@@ -337,12 +337,16 @@ def test_rows_with_tools_use_the_models_own_format(tmp_path):
 
 def test_a_reset_text_beyond_the_context_costs_only_its_own_row(model, tmp_path):
     from clients.agents.greedy_answers import answer_tasks
+    from symphony_fl.storage.answer_counts import read_answer_counts
 
     code = DICE.replace('{random.random()}"', '" * (20_000 if row["seed"] == 4 else 1)')
     env = write(tmp_path / "d.py", code) + ":Dice"
     recipe = plan_episodes(model, [], *SHORT, "tasks.rows.generated_tasks=60", env=env)
-    answers = answer_tasks(recipe_policy(recipe), recipe, get_skill("dice").tasks[:6], 20)
+    shared = tmp_path / "evaluations/0"
+    shared.mkdir(parents=True)
+    answers = answer_tasks(recipe_policy(recipe), recipe, get_skill("dice").tasks[:6], 20, shared)
     assert set(answers.by_index) == {0, 1, 2, 3, 5} and answers.skips.total() == 1
+    assert read_answer_counts(tmp_path) == (6, 6)
 
 
 def test_a_spreadsheet_reaches_reset_whatever_its_case_and_a_bad_cell_names_its_row(model, tmp_path):

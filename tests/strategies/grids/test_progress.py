@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import os
 
 import pytest
 from at_once import AtOnce
@@ -10,8 +11,9 @@ from flwr.app import ConfigRecord, Message, RecordDict
 from flwr.supercore.task_identity import TaskIdentity
 
 from clients.protocol.messages import CONFIG, ROUND
-from strategies.grids.progress import ProgressGrid
+from strategies.grids.progress import COUNT_SECONDS, ProgressGrid
 from symphony_fl.launch.progress import Step, read_step
+from symphony_fl.storage.answer_counts import write_answer_count
 
 
 @pytest.fixture(autouse=True)
@@ -58,3 +60,30 @@ def test_a_rounds_answers_are_counted(
     assert _steps(caplog) == []
     evaluated = list(grid.send_and_receive(_messages("evaluate", range(11, 13), 2), timeout=30))
     assert len(evaluated) == 2 and _steps(caplog)[-1] == Step("evaluate", 2, 2, 2, 7)
+
+
+def test_an_evaluations_answers_are_summed_over_its_parts(caplog, monkeypatch, tmp_path):
+    monkeypatch.setattr(logging.getLogger("flwr"), "propagate", True)
+    caplog.set_level(logging.INFO, "flwr")
+    now = 0.0
+    grid = ProgressGrid(Grid(), 7, tmp_path, clock=lambda: now)
+
+    def poll(seconds):
+        nonlocal now
+        now += seconds
+        caplog.clear()
+        grid.pull_messages([])
+        return _steps(caplog)
+
+    assert poll(COUNT_SECONDS) == []
+    shared = tmp_path / "evaluations/0"
+    shared.mkdir(parents=True)
+    write_answer_count(shared, "earlier-key", 0, 64, 64)
+    os.utime(shared / "earlier-key-0.count", (0, 0))
+    write_answer_count(shared, "a-key", 0, 50, 200)
+    write_answer_count(shared, "a-key", 1, 7, 200)
+    assert poll(0) == []
+    assert poll(COUNT_SECONDS) == [Step("answers", 57, 200)]
+    assert poll(COUNT_SECONDS) == []
+    (shared / "a-key-1.count").write_text("")  # while an agent writes it
+    assert poll(COUNT_SECONDS) == []
