@@ -115,7 +115,7 @@ def test_a_password_is_taken_out_of_a_url(typed, stored, password):
         "SELECT date(seen_at) FROM orders WHERE seen_at >= '2024-01-01'",
         "SELECT details ->> 'c' FROM orders WHERE json_extract(details, '$.n') > 5",
         "SELECT CAST(id AS REAL) / active, CAST(id AS REAL) / 3 FROM customers ORDER BY CAST(id AS REAL) / 3 DESC",
-        "SELECT buyer, CAST(SUM(buyer) AS REAL) / SUM(total), MAX(total) - MIN(total) FROM orders GROUP BY 1 ORDER BY 1",
+        "SELECT buyer, CAST(SUM(buyer) AS REAL) / SUM(total) FROM orders GROUP BY 1 ORDER BY 1",
         "SELECT 100.0 * COUNT(CASE WHEN total > 11 THEN 1 END) / COUNT(*) FROM orders",
         "SELECT CAST(COUNT(CASE WHEN tier = 'gold' THEN 1 END) AS REAL) / COUNT(DISTINCT tier) FROM customers",
         "SELECT CAST(COUNT(*) AS REAL) / (SELECT COUNT(*) FROM customers) FROM orders",

@@ -15,6 +15,7 @@ from symphony_fl.sources.tools.decoys import add_decoys
 from symphony_fl.sources.tools.drafts import INCOMPLETE, UNSERVED, Draft, Drafter
 from symphony_fl.sources.tools.judge import Judge
 from symphony_fl.sources.tools.results import list_fields
+from symphony_fl.sources.tools.states import select_required
 from symphony_fl.sources.tools.survey import survey_tools
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.sources.tools.values import Detail, draw_value
@@ -28,6 +29,31 @@ DOOR = Draft(
     forbidden=["Attic", "East Wing"],
 )
 CHAIRS = Draft("add_chairs", "add_chairs", "Add chairs", [Detail("count", 3)])
+ORDERS = """
+STATES = {"Lamp": "pending", "Desk": "in_transit", "Rug": "pending", "Sofa": "delivered"}
+RECORDS = [{"id": 70 + n, "name": name, "status": state} for n, (name, state) in enumerate(STATES.items())]
+
+def list_orders():
+    "List the orders."
+    return RECORDS
+
+def cancel_order(order_id: int):
+    "Cancel a pending order."
+    return "Done"
+
+def track_order(order_id: int):
+    "Track an order that is pending or in transit."
+    return "Near"
+
+def finish_order(order_id: int):
+    "Mark an order as delivered."
+    return "Done"
+"""
+AS_TEXT = """
+def find_order(name: str):
+    "Find an order."
+    return next((f"id {one['id']}, {one['status']}" for one in RECORDS if one["name"] == name), "No match")
+"""
 SHUT = 'set_door(place="Attic", state="shut")'
 
 
@@ -58,6 +84,34 @@ def test_drafts_hide_ids_and_include_requests_without_a_call(trials, survey):
     for kind in (INCOMPLETE, UNSERVED):
         draft = drafter.draw(kind)
         assert (draft.kind, draft.chain.calls, bool(draft.reply)) == (kind, [], True)
+
+
+@pytest.mark.parametrize("code", [ORDERS, ORDERS.replace("return RECORDS", "return list(STATES)") + AS_TEXT])
+def test_a_chain_uses_only_records_in_the_state_that_its_tool_describes(tmp_path, code):
+    (tmp_path / "orders.py").write_text(code)
+    trials = Trials(partial(load_toolkit, "", (str(tmp_path / "orders.py"),)), 30)
+    drafter = Drafter(trials, survey_tools(trials).origins, list(trials.signatures), random.Random(0))
+    used = {}
+    for tool in ("cancel_order", "track_order", "finish_order"):
+        drafts = [drafter.draw(tool) for _ in range(30)]
+        used[tool] = {one.chain.calls[-1]["arguments"]["order_id"] for one in drafts if one.tool == tool}
+    assert used == {"cancel_order": {70, 72}, "track_order": {70, 71, 72}, "finish_order": {70, 71, 72, 73}}
+
+
+@pytest.mark.parametrize(
+    ("description", "required"),
+    [
+        ("Reopen a closed ticket.", {"closed"}),
+        ("Reply to an open or on-hold ticket", {"open", "on hold"}),
+        ("Open a ticket.", set()),
+        ("Set a ticket's state to open or closed.", set()),
+        ("Delete a ticket that is not open.", set()),
+        ("Delete a ticket, unless it is open.", set()),
+        ("Check if a ticket is closed.", set()),
+    ],
+)
+def test_a_state_that_a_description_only_mentions_is_not_required(description, required):
+    assert select_required(description, ["open", "closed", "on hold"]) == required
 
 
 def test_sampled_values_fit_their_schema():

@@ -5,6 +5,7 @@ skill.py      an agent's tools, their tasks and their scores; requests.py: real 
 trials.py     calls outside episodes; results.py: the values in their results
 survey.py     the values that each parameter accepts, and the tools that provide ids
 values.py     arguments from a schema; chains.py: a call after those that provide its ids
+states.py     the states of a record that a tool's description requires
 drafts.py     the subjects of requests, including those that need no call
 writing.py    the model's prompts for requests and for values
 checks.py     the faults of a request; words.py: the comparison of English words

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from symphony_fl.sources.tools.results import Field, is_failure, list_fields
+from symphony_fl.sources.tools.states import read_states
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.sources.tools.values import Detail, draw_value, list_details, list_properties
 
@@ -25,10 +26,11 @@ PLACEHOLDERS = (
 
 
 class Link(NamedTuple):
-    """The tool whose result holds an id under `key`."""
+    """The tool whose result holds an id under `key`. If there are `states`, its record must have one of them."""
 
     tool: str
     key: str
+    states: frozenset[str] = frozenset()
 
 
 class Reference(NamedTuple):
@@ -90,7 +92,7 @@ def _add_call(
         if not isinstance(link := origins.get((tool, name)), Link):
             continue
         _add_call(chain, trials, origins, link.tool, rng, None)
-        record = _choose_record(chain, link.key, rng) if chain.has_succeeded else None
+        record = _choose_record(chain, link, rng) if chain.has_succeeded else None
         if record is None:
             chain.is_complete = False
             return
@@ -104,16 +106,23 @@ def _add_call(
     chain.results.append(trials.call(tool, arguments))
 
 
-def _choose_record(chain: Chain, key: str, rng: random.Random) -> Field | None:
+def _choose_record(chain: Chain, link: Link, rng: random.Random) -> Field | None:
     """Return an id of the last result. If the details do not single it out, its record's name becomes one."""
-    records = [one for one in list_fields(chain.results[-1]) if one.key == key]
+    result = chain.results[-1]
+    states = read_states(result, link.key) if link.states else {}
+
+    def has_state(record: Field) -> bool:
+        return not link.states or bool(link.states.intersection(states.get(record, ())))
+
+    records = [one for one in list_fields(result) if one.key == link.key]
     stated = [detail.value for detail in chain.details]
     named = [one for one in records if one.label in stated] or records
     if len(named) == 1:
-        return named[0]
+        return named[0] if has_state(named[0]) else None
     labels = [one.label for one in records]
-    if not (distinct := [one for one in records if one.label and labels.count(one.label) == 1]):
+    distinct = [one for one in records if one.label and labels.count(one.label) == 1]
+    if not (eligible := list(filter(has_state, distinct))):
         return None
-    record = rng.choice(distinct)
+    record = rng.choice(eligible)
     chain.details.append(Detail("name", record.label))
     return record

@@ -41,12 +41,17 @@ def is_failure(result: str) -> bool:
     return result.strip() == "[]" or bool(_FAILURE.match(result))
 
 
-def list_fields(result: str) -> list[Field]:
-    """Return the short texts and the integers of a result."""
+def parse_records(result: str) -> Any:
+    """Return the value of a result in JSON; None for plain text."""
     text = result[:MAX_CHARACTERS].strip()
     # An MCP server sends each record of a list as a block of its own.
-    value = parse_nested(text) or parse_nested("[" + text.replace("}\n{", "},{") + "]")
-    fields = _walk_json(value, "", "", MAX_DEPTH) if value else _split_text(text)
+    return parse_nested(text) or parse_nested("[" + text.replace("}\n{", "},{") + "]")
+
+
+def list_fields(result: str) -> list[Field]:
+    """Return the short texts and the integers of a result."""
+    value = parse_records(result)
+    fields = _walk_json(value, "", "", MAX_DEPTH) if value else _split_text(result[:MAX_CHARACTERS].strip())
     usable = (one for one in fields if 0 < len(str(one.value)) <= MAX_VALUE_CHARACTERS)
     return list(islice((one for one in usable if str(one.value).isprintable()), MAX_VALUES))
 

@@ -1,19 +1,22 @@
 """The values that tools accept, found by calling those that the owner allows.
 
 Readers list candidates. A parameter that rejects a made-up text takes the candidates that it accepts, and any other
-those with a related name. An id comes from another tool's result, which makes a chain.
+those with a related name. An id comes from another tool's result, which makes a chain. The records of
+that result may have to be in a state that the description names.
 """
 
 from __future__ import annotations
 
 import logging
 import random
+from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any
 
 from symphony_fl.learning.environments.tools import NOT_EXECUTED
 from symphony_fl.sources.tools.chains import Chain, Link, Parameter, draw_chain
 from symphony_fl.sources.tools.results import LABELS, is_failure, is_id, list_fields
+from symphony_fl.sources.tools.states import read_states, select_required
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.sources.tools.values import is_free_text, list_properties, list_texts
 from symphony_fl.sources.tools.words import VERB_CONCEPTS, find_concepts
@@ -26,6 +29,7 @@ ATTEMPTS = 24  # at a successful call, per pass
 PROBED_LISTS = 6  # per parameter
 PROBED_VALUES = 24  # per list
 VARIANTS = 8  # that show whether a result reveals the arguments
+SEARCHES = 16  # that show the states of a provider's records
 MADE_UP = "Zyxquorv"
 _GENERAL = VERB_CONCEPTS | find_concepts(*LABELS, "id", "query")
 
@@ -85,6 +89,11 @@ class _Surveyor:
                 "no sampled call of %s succeeded; allow a tool that lists valid values, or add `examples` to a schema",
                 ", ".join(failed),
             )
+        for parameter, link in self._survey.origins.items():
+            if isinstance(link, Link):
+                self._survey.origins[parameter] = link._replace(
+                    states=self._find_required(parameter[0], link)
+                )
         providers = {one.tool for one in self._survey.origins.values() if isinstance(one, Link)}
         self._survey.lookups |= providers & trials.readers
         return self._survey
@@ -169,6 +178,17 @@ class _Surveyor:
                         not given,
                     )
         return sorted(ranks, key=ranks.__getitem__)
+
+    def _find_required(self, tool: str, link: Link) -> frozenset[str]:
+        """Return the states that a tool's description requires, among those that tell the provider's records apart."""
+        observed: list[set[str]] = []
+        for _ in range(SEARCHES):
+            chain = draw_chain(self._trials, self._survey.origins, link.tool, self._rng)
+            if chain.has_succeeded:
+                observed += read_states(chain.results[-1], link.key).values()
+        counts = Counter(state for own in observed for state in own)
+        states = [state for state, count in counts.items() if count < len(observed)]
+        return select_required(self._trials.signatures[tool]["description"], states)
 
     def _vary(self, tool: str, name: str, value: Any) -> Chain:
         """Try the tool's successful call with one other argument."""
