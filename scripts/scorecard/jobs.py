@@ -173,6 +173,13 @@ JOBS = {
         | {
             "skewed labels": ("tasks.rows.partition=dirichlet", "tasks.rows.concentration=0.1"),
             "16 rounds": ("rounds=16",),
+            "10 rounds": ("rounds=10",),
+            "16 rounds, 1.2% of the signs": (
+                "rounds=16",
+                "learner.optimizer=whitened",
+                "exchange.selection=topk",
+                "exchange.selection.density=0.012",
+            ),
             "16 rounds of AdamW": (
                 "rounds=16",
                 "learner.optimizer=adamw",
