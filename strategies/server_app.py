@@ -24,7 +24,7 @@ from strategies.common_start import agree_on_start
 from strategies.early_stopping import EarlyStopping, RunStopped, describe_divergence_fix
 from strategies.grids.multiplex import MultiplexGrid
 from strategies.grids.per_message import PerMessageGrid
-from strategies.grids.progress import ProgressGrid, hide_steps
+from strategies.grids.progress import ProgressGrid, hide_steps, tell
 from strategies.grids.retry import RetryGrid
 from strategies.recorder import Recorder
 from strategies.results import log_summary, publish
@@ -34,6 +34,7 @@ from symphony_fl.build.asynchrony import last_round
 from symphony_fl.build.centralized import TRAINER, is_centralized
 from symphony_fl.build.tolerances import derive_mismatch_limit
 from symphony_fl.config.options import Recipe
+from symphony_fl.launch.progress import FIGURES_STAGE, Step
 from symphony_fl.launch.reachability import record_contact
 from symphony_fl.launch.run_directory import (
     AGENTS,
@@ -225,6 +226,7 @@ def _drive_rounds(grid: Grid, run: Run, roster: Roster, recorder: Recorder) -> N
     finished = _count_finished_rounds(recipe, roster, history)
     if finished:
         log(INFO, "symphony: resuming after round %d", finished)
+        tell(Step(FIGURES_STAGE, round=finished, rounds=recipe.rounds))
     elif _lacks_first_evaluation(roster, history):
         _evaluate_start(grid, roster, recorder, config, recipe)
         if recorder.first_failure and not history.rounds("evaluate"):

@@ -21,6 +21,7 @@ from symphony_fl.build.components import (
 from symphony_fl.build.samplers import recipe_sampler
 from symphony_fl.cli.main import main
 from symphony_fl.config.recipe import RecipeError, load_recipe
+from symphony_fl.launch.progress import Watch
 from symphony_fl.launch.run_directory import load_resumed_recipe
 from symphony_fl.metrics.history import History
 from symphony_fl.metrics.validation import read_validation_curve
@@ -172,13 +173,16 @@ def test_a_plateau_holds_until_the_rounds_change(plan_rewarded, tmp_path):
 
 
 @pytest.mark.integration
-def test_a_time_limit_ends_the_run_and_a_resume_continues_it(plan_rewarded, tmp_path):
+def test_a_time_limit_ends_the_run_and_a_resume_continues_it(plan_rewarded, tmp_path, monkeypatch):
     run = tmp_path / "run"
     result = play(plan_rewarded("flat", "rounds=3", "limits.minutes=1e-9"), run)
     assert (result["rounds"], result["stopped_by"]) == (1, "time")
     assert "limits.minutes=0" in result["warnings"][-1]
+    watch = Watch(0.0)
+    monkeypatch.setattr("strategies.server_app.tell", lambda step: watch.hear(step, 0.0))
     result = play(load_resumed_recipe(run, ["limits.minutes=0"]), run)
     assert result["rounds"] == 3 and "stopped_by" not in result
+    assert (watch.round, watch.rounds) == (1, 3)  # before any new round, so the status names the right one
 
 
 def test_json_answers_are_reported_by_field(plan, tmp_path):
