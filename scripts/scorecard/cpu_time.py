@@ -5,19 +5,22 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from threading import Event, Thread
 
 import psutil
+
+from symphony_fl.storage.folders import write_atomically
 
 INTERVAL = 2.0  # seconds; a process that ends loses at most this much per thread
 
 
 class CpuMeter:
-    """Sums the seconds that this process and its descendants use after the meter's creation."""
+    """Sums the seconds that this process and its descendants use after the meter's creation, and `earlier` ones."""
 
-    def __init__(self) -> None:
+    def __init__(self, earlier: float = 0.0) -> None:
         self._children: dict[psutil.Process, float] = {}
-        self._start = self._read_total()
+        self._start = self._read_total() - earlier
 
     def read_seconds(self) -> float:
         """Return the seconds so far. A descendant that has ended counts as it was last read."""
@@ -32,14 +35,22 @@ class CpuMeter:
 
 
 @contextmanager
-def measure_cpu() -> Iterator[CpuMeter]:
-    """Yield a meter that a thread keeps up to date. Read it after the context."""
-    meter = CpuMeter()
+def measure_cpu(file: Path | None = None) -> Iterator[CpuMeter]:
+    """Yield a meter that a thread keeps up to date. Read it after the context.
+
+    A `file` stores the seconds, so that the count continues after an interruption.
+    """
+    meter = CpuMeter(float(file.read_text()) if file and file.exists() else 0.0)
     ended = Event()
+
+    def update() -> None:
+        seconds = meter.read_seconds()
+        if file:
+            write_atomically(file, str(seconds).encode())
 
     def follow() -> None:
         while not ended.wait(INTERVAL):
-            meter.read_seconds()
+            update()
 
     thread = Thread(target=follow, daemon=True)
     thread.start()
@@ -48,3 +59,4 @@ def measure_cpu() -> Iterator[CpuMeter]:
     finally:
         ended.set()
         thread.join()
+        update()

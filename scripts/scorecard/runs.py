@@ -68,38 +68,43 @@ def write_share(table: Path, seed: int, file: Path) -> Path:
     return write_rows(random.Random(seed).sample(rows, len(rows) // AGENTS), file)
 
 
+def _list_overrides(name: str, arm: str, records: list[Record]) -> list[str]:
+    """Return the options of an arm. A control gets the defaults' rounds and batch."""
+    job = JOBS[name]
+    if arm == DEFAULTS:
+        return list(job.options)
+    first = next(iter(select_runs(records, name, DEFAULTS)), None)
+    if first is None:
+        sys.exit(f"{name}: run the arm {DEFAULTS!r} before {arm!r}")
+    overrides = [*job.options, f"rounds={first['rounds']}", *job.arms[arm]]
+    if "privacy" in first["settings"]:  # its batch fills the time
+        overrides.append(f"learner.supervised={first['settings']['learner']['supervised']}")
+    return overrides
+
+
 def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: list[Record]) -> Record:
-    """Train or resume one run through Flower, and return its record. A control gets the defaults' rounds and batch."""
-    folder, job = work / name / f"{arm}-{seed}".replace(" ", "-"), JOBS[name]
-    commit, earlier = name_commit(), 0.0
-    timing = {}  # only of a run that is not resumed
+    """Train or resume one run through Flower, and return its record. Its CPU time includes all resumed parts."""
+    job = JOBS[name]
+    folder = work / name / f"{arm}-{seed}".replace(" ", "-")
+    cpu_file = folder.with_name(f"{folder.name}.cpu")
+    commit = name_commit()
     if not (folder / "recipe.json").exists():
-        overrides = list(job.options)
-        if arm != DEFAULTS:
-            first = next(iter(select_runs(records, name, DEFAULTS)), None)
-            if first is None:
-                sys.exit(f"{name}: run the arm {DEFAULTS!r} before {arm!r}")
-            overrides += [f"rounds={first['rounds']}", *job.arms[arm]]
-            if "privacy" in first["settings"]:  # its batch fills the time
-                overrides.append(f"learner.supervised={first['settings']['learner']['supervised']}")
+        overrides = _list_overrides(name, arm, records)
         arguments = prepare_job(name, data, work)
         if arm == SINGLE:
             arguments["data"] = write_share(arguments["data"], seed, work / name / f"share-{seed}.jsonl")
-        with measure_cpu() as meter:
+        cpu_file.unlink(missing_ok=True)
+        with measure_cpu(cpu_file):
             if arm == POOLED and isinstance(arguments.get("data"), list):
                 sf.run(plan_pooled(arguments, [*overrides, f"seed={seed}"]), folder=folder)
             else:
                 sf.train(overrides=overrides, seed=seed, folder=folder, **arguments)
-        timing = {"cpu_minutes": round(meter.read_seconds() / 60, 1)}
-    elif not (folder / "result.json").exists() or read_result(folder)["status"] != "completed":
-        if not (folder / "result.json").exists() and (history := folder / "history.jsonl").exists():
-            earlier = (
-                history.stat().st_mtime - (folder / "recipe.yaml").stat().st_mtime
-            )  # a killed run's seconds
-        sf.resume(folder)
-    if read_result(folder).get("stopped_by") == "time":  # a score must not depend on the machine
-        sf.resume(folder, ["limits.minutes=0"])
-        timing = {}
+    with measure_cpu(cpu_file) as meter:
+        if not (folder / "result.json").exists() or read_result(folder)["status"] != "completed":
+            sf.resume(folder)
+        if read_result(folder).get("stopped_by") == "time":  # a score must not depend on the machine
+            sf.resume(folder, ["limits.minutes=0"])
+    cpu_minutes = round(meter.read_seconds() / 60, 1)
     result, recipe = read_result(folder), sf.load_recipe(str(folder / "recipe.json"))
     events = sorted(
         History(folder / "history.jsonl").events("evaluate"), key=lambda one: (one.round, one.agent)
@@ -115,7 +120,7 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
             "seed": seed,
             "commit": commit,
             "rounds": recipe.rounds,
-            "minutes": round((earlier + result["seconds"]) / 60, 1),
+            "cpu_minutes": cpu_minutes,
             "cores": count_cores(),
             "autocast": uses_autocast(recipe),
             "bytes": round(result["bytes_sent_per_agent"]),
@@ -133,7 +138,6 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
                 {one.adapter: one.solved[tested] for one in events if one.round == events[-1].round}.values()
             ),
         }
-        | timing
         | questions
         | ({"larger": larger} if larger else {})
         | (describe_rows(recipe) if job.is_by_tool else {})

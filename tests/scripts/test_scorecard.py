@@ -17,7 +17,7 @@ from random_models import save_random_model
 from scripts.measure import ROOT
 from scripts.scorecard.alternatives import answer_untrained, tag_linearly
 from scripts.scorecard.by_database import describe_questions, plan_pooled
-from scripts.scorecard.cpu_time import CpuMeter
+from scripts.scorecard.cpu_time import CpuMeter, measure_cpu
 from scripts.scorecard.jobs import JOBS, Job
 from scripts.scorecard.page import draw_figure, render_page
 from scripts.scorecard.records import DEFAULTS, read_records
@@ -310,3 +310,10 @@ def test_the_cpu_time_keeps_a_process_that_has_ended():
         child.stdout.readline()
         meter.read_seconds()
     assert meter.read_seconds() > 0.4
+
+
+def test_the_cpu_time_continues_after_an_interruption(tmp_path):
+    (file := tmp_path / "run.cpu").write_text("9000")
+    with measure_cpu(file) as meter:
+        pass
+    assert meter.read_seconds() >= float(file.read_text()) > 9000
