@@ -89,13 +89,12 @@ class _Surveyor:
                 "no sampled call of %s succeeded; allow a tool that lists valid values, or add `examples` to a schema",
                 ", ".join(failed),
             )
-        for parameter, link in self._survey.origins.items():
-            if isinstance(link, Link):
-                self._survey.origins[parameter] = link._replace(
-                    states=self._find_required(parameter[0], link)
-                )
-        providers = {one.tool for one in self._survey.origins.values() if isinstance(one, Link)}
-        self._survey.lookups |= providers & trials.readers
+        links = {key: one for key, one in self._survey.origins.items() if isinstance(one, Link)}
+        states = {link: self._list_states(link) for link in dict.fromkeys(links.values())}
+        for (tool, name), link in links.items():
+            required = select_required(trials.signatures[tool]["description"], states[link])
+            self._survey.origins[tool, name] = link._replace(states=required)
+        self._survey.lookups |= {link.tool for link in states} & trials.readers
         return self._survey
 
     def _add_lists(self, tool: str, result: str) -> None:
@@ -179,16 +178,15 @@ class _Surveyor:
                     )
         return sorted(ranks, key=ranks.__getitem__)
 
-    def _find_required(self, tool: str, link: Link) -> frozenset[str]:
-        """Return the states that a tool's description requires, among those that tell the provider's records apart."""
+    def _list_states(self, link: Link) -> list[str]:
+        """Return the states that tell a provider's records apart."""
         observed: list[set[str]] = []
         for _ in range(SEARCHES):
             chain = draw_chain(self._trials, self._survey.origins, link.tool, self._rng)
             if chain.has_succeeded:
                 observed += read_states(chain.results[-1], link.key).values()
         counts = Counter(state for own in observed for state in own)
-        states = [state for state, count in counts.items() if count < len(observed)]
-        return select_required(self._trials.signatures[tool]["description"], states)
+        return [state for state, count in counts.items() if count < len(observed)]
 
     def _vary(self, tool: str, name: str, value: Any) -> Chain:
         """Try the tool's successful call with one other argument."""
