@@ -30,6 +30,7 @@ from symphony_fl.config.learning import (
     FreeOptions,
     GRPOOptions,
     LearnerOptions,
+    RequestsOptions,
     SelfPlayOptions,
     SharedRewardOptions,
     TRLOptions,
@@ -272,6 +273,7 @@ def _build_supervision(
             options.supervised_weight,
             options.adjust_logits,
             options.supervise == "unsolved",
+            recipe.selfplay.reply_kl if isinstance(recipe.selfplay, RequestsOptions) else 0.0,
         )
     )
 

@@ -372,6 +372,9 @@ class RequestsOptions(ComponentOptions):
     )
     unserved: float = option(0.1, "share of requests that no tool serves", low=0, high=0.4)
     incomplete: float = option(0.05, "share of requests that lack a required value", low=0, high=0.4)
+    reply_kl: float = option(
+        0.5, "weight of the KL penalty that keeps the base model's wording in replies", low=0, high=100
+    )
 
 
 class VotesOptions(ComponentOptions):

@@ -6,11 +6,14 @@ from collections import Counter
 from functools import partial
 
 import library_tools
+import numpy as np
 import pytest
+import torch
 from chat_models import save_chat_model
 from empty_store import empty_store
 from episodes import call, plan_episodes, play_scripts
 from in_this_process import play
+from transformers import AutoModelForCausalLM
 
 import symphony_fl as sf
 from scripts.measure import ROOT
@@ -20,8 +23,9 @@ from symphony_fl.cli.main import main
 from symphony_fl.config.allowed import Allowed
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.learning.environments.toolkit import load_toolkit
-from symphony_fl.learning.prompts.tool_formats import Turn
+from symphony_fl.learning.prompts.tool_formats import OPEN, Turn
 from symphony_fl.learning.report import Meter
+from symphony_fl.learning.rl.demonstrations import encode_demonstrations
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.serving.local_network import LocalNetwork
@@ -150,6 +154,47 @@ def test_the_proposer_trains_on_a_bounded_number_of_groups(model, tmp_path, monk
     (score,) = propose(recipe, tmp_path)[1]
     groups = score({})[0].advantages.view(-1, recipe.selfplay.group)
     assert groups.any(dim=1).sum() == TRAINED_GROUPS < len(groups)
+
+
+@pytest.mark.parametrize("weight", [0, 3])
+def test_replies_are_held_near_the_base_model_after_their_first_word(tmp_path, weight):
+    model = save_chat_model(tmp_path / "model", "smollm2")
+    (test := tmp_path / "test.csv").write_text("request,tool\nChime!,ring\n")
+    tools = save_schemas(tmp_path, RING | {"description": "Ring the bell. " * 30})
+    options = "tasks.rows.writer=", f"selfplay.reply_kl={weight}"
+    recipe = plan_episodes(model, [], *options, tools=tools, test=str(test))
+    learner = build_learner(recipe, tmp_path)
+    written = {task.example.draft.tool: task for task in propose(recipe, tmp_path)[0]}
+    ring = written["ring"].example
+    build = partial(get_skill("bell").build_task, draft=ring.draft, offered=ring.offered)
+    tasks = [build("Ring.", has_reply=False), written[""], build("Ring it now.", has_reply=True)]
+    policy = learner.gradient.policy
+    policy.set(np.random.default_rng(0).normal(0, 0.2, len(policy.get())).astype(np.float32))
+
+    loss = sum(learner.supervision.compute_losses(learner.gradient, tasks, Meter()))
+
+    prompts = [learner.settings.form.prompt(policy.base, task) for task in tasks]
+    untrained = AutoModelForCausalLM.from_pretrained(model)
+    targets = []
+    total = 0
+    for prompt, ids, marks in encode_demonstrations(learner.gradient, prompts):
+        inputs = torch.tensor([prompt + ids[:-1]])
+        with torch.no_grad():
+            base = untrained(inputs).logits[0, -len(ids) :].log_softmax(dim=1)
+        own = policy.model(inputs).logits[0, -len(ids) :].log_softmax(dim=1)
+        targets.append([token for token, mark in zip(ids, marks, strict=True) if mark == 1])
+        total -= own[torch.tensor(marks) == 1, targets[-1]].sum()
+        total += weight * (base.exp() * (base - own))[torch.tensor(marks) == OPEN].sum()
+    expected = total / sum(map(len, targets))
+    assert policy.base.tokenizer.batch_decode(targets)[1] == "I'm"
+    torch.testing.assert_close(loss, expected)
+    torch.testing.assert_close(*(torch.autograd.grad(one, policy.parameters()) for one in (loss, expected)))
+
+
+def test_the_penalty_on_replies_needs_targets(model, tmp_path):
+    options = "learner.supervised=0", "selfplay.reply_kl=2"
+    with pytest.raises(RecipeError, match="reply_kl: has no effect"):
+        plan_episodes(model, [], *options, tools=save_schemas(tmp_path, RING))
 
 
 def test_an_episode_stops_once_it_can_be_judged(model, tmp_path):

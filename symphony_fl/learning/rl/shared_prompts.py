@@ -33,6 +33,7 @@ from symphony_fl.learning.rl.token_scores import Score, gather_logprobs, score_l
 from symphony_fl.learning.rl.token_tree import TokenTree
 
 SHORT_BATCH = 1536  # tokens up to which the attention of a tree costs little
+TREE_CHUNK = 256  # tokens
 MIN_SHARED_PREFIX = 24  # tokens; a shorter prefix does not pay for a forward pass of its own
 
 
@@ -122,6 +123,8 @@ def score_tokens(
         if isinstance(forward, BudgetedForward):
             chunk = plan_memory(forward.shape, sum(tokens.widths)).chunk_tokens
             if is_tree:
+                if prefers_tree(forward, part):  # episodes differ in length, and chunks omit the padding
+                    chunk = min(chunk, TREE_CHUNK)
                 return score_states(
                     forward, _read_tree(forward, part), indices, part.completion_mask, score, chunk
                 )

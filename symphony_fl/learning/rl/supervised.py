@@ -40,6 +40,7 @@ class Supervision:
     """The supervised part of a step: `rows` tasks of `sampler`, and the `weight` of their loss.
 
     With `only_unsolved`, a model keeps its own way of solving a task, because only its failures are taught.
+    `reply_kl` keeps the open replies of episodes near the base model's (`demonstrations.py`).
     """
 
     sampler: Sampler
@@ -47,6 +48,7 @@ class Supervision:
     weight: float
     adjust_logits: bool = False
     only_unsolved: bool = False
+    reply_kl: float = 0.0
 
     @cached_property
     def _counts(self) -> Counter[tuple[str, int]]:
@@ -106,7 +108,7 @@ class Supervision:
         if not (batch := encode_demonstrations(gradient, prompts)):
             return
         mean = 0.0
-        for loss in compute_episode_losses(gradient, batch):
+        for loss in compute_episode_losses(gradient, batch, self.reply_kl):
             mean += float(loss.detach())
             yield self.weight * loss
         meter.add("supervised/loss", mean)

@@ -23,6 +23,13 @@ def gather_logprobs(logits: torch.Tensor, ids: torch.Tensor) -> torch.Tensor:
     return logits.gather(1, ids.unsqueeze(1)).squeeze(1) - torch.logsumexp(logits, dim=1)
 
 
+def compute_token_kl(reference: torch.Tensor, logits: torch.Tensor) -> torch.Tensor:
+    """Compute KL(reference || policy) per token from both logits: [..., V] -> [...]."""
+    ref_logprobs = reference.log_softmax(dim=-1)
+    logprobs = logits.log_softmax(dim=-1)
+    return (ref_logprobs.exp() * (ref_logprobs - logprobs)).sum(dim=-1)
+
+
 def score_logits(logits: torch.Tensor, indices: torch.Tensor, score: Score) -> torch.Tensor:
     """Apply ``score`` to logits [B, T, V] at once."""
     values = score(logits.flatten(0, 1), indices.flatten())

@@ -23,8 +23,9 @@ from symphony_fl.sources.tools.words import (
 
 UNSERVED = "no tool"
 INCOMPLETE = "missing value"
-DECLINE = "I have no tool for that."
+DECLINE = "I'm sorry, but I don't have a tool for that. Can I help with anything else?"
 ATTEMPTS = 8
+REPLY_DETAILS = 2
 MAX_ACTION_CHARACTERS = 160
 _P_NAME = 0.3  # that the tool's name describes the action
 _P_CONTINUE = 0.75  # that a search for an id is followed by its use, since users rarely want the id
@@ -66,6 +67,16 @@ class Draft:
         """Return a program's wording."""
         details = " and ".join(f"{' '.join(split_name(name))} {value}" for name, value, _ in self.details)
         return f"{self.action} with {details}" if details else self.action
+
+    def format_reply(self) -> str:
+        """Return a program's wording of the last reply."""
+        if self.reply:
+            return self.reply
+        subject = " ".join(split_name(self.tool)[1:]) or "result"
+        values = " and ".join(str(one.value) for one in self.details[:REPLY_DETAILS])
+        if values:
+            subject += f" for {values}"
+        return f"The {subject} is ready." if self.only_reads else f"The {subject} has been updated."
 
 
 class Drafter:

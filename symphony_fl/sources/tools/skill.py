@@ -164,10 +164,7 @@ class ToolSkill(EnvironmentSkill):
                 {"role": "tool", "content": result[: TOKEN_CHARACTERS * self.limits.observation_tokens]}
             )
         if not turns or has_reply:
-            # A whole reply would dominate the loss, and replace the model's own words.
-            turns.append(
-                {"role": "assistant", "content": draft.reply.partition(" ")[0] or "The", "is_open": True}
-            )
+            turns.append({"role": "assistant", "content": draft.format_reply(), "is_open": True})
         else:
             turns.pop()
         answer = format_calls(chain.calls) or draft.reply

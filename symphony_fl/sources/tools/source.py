@@ -144,6 +144,11 @@ class Tools(Environments):
             raise RecipeError(
                 "selfplay.weight: has no effect with learner.prompts=0, where the base model writes"
             )
+        has_targets = getattr(recipe.learner, "supervised", 0)
+        if recipe.selfplay.model_dump(exclude_defaults=True).get("reply_kl") and not has_targets:
+            raise RecipeError(
+                "selfplay.reply_kl: has no effect with learner.supervised=0; remove one of them"
+            )
         if changed and recipe.tasks.rows[0].writer != "self":
             raise RecipeError(f"selfplay.{min(changed)}: has no effect unless the writer is self")
 

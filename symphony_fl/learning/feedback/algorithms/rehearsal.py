@@ -26,18 +26,12 @@ from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.batches import TextRows
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.shared_prompts import capture_logits, score_tokens
+from symphony_fl.learning.rl.token_scores import compute_token_kl
 
 
 def kl_divergence(reference: torch.Tensor, logits: torch.Tensor, mask: torch.Tensor) -> torch.Tensor:
     """Compute the mean per-token KL(reference || policy) from both logits [B, T, V] and a mask [B, T]."""
-    return (_compute_token_kl(reference, logits) * mask).sum() / mask.sum()
-
-
-def _compute_token_kl(reference: torch.Tensor, logits: torch.Tensor) -> torch.Tensor:
-    """Compute KL(reference || policy) per token from both logits: [..., V] -> [...]."""
-    ref_logprobs = reference.log_softmax(dim=-1)
-    logprobs = logits.log_softmax(dim=-1)
-    return (ref_logprobs.exp() * (ref_logprobs - logprobs)).sum(dim=-1)
+    return (compute_token_kl(reference, logits) * mask).sum() / mask.sum()
 
 
 class Rehearsal:
@@ -78,7 +72,7 @@ class Rehearsal:
         per_token = score_tokens(
             policy.forward(train=True),
             batch.tokens,
-            lambda logits, indices: _compute_token_kl(get_reference(indices), logits),
+            lambda logits, indices: compute_token_kl(get_reference(indices), logits),
         )
         divergence = (per_token * batch.completion_mask).sum() / batch.completion_mask.sum()
         meter.add("kl", float(divergence.detach()))
