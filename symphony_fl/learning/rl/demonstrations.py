@@ -1,8 +1,8 @@
 """The supervised loss on whole episodes. Only the model's own turns count.
 
 A reply that nobody judges has no right wording. As a target, a program's sentence would replace the model's own words,
-and without any loss they decay. Its `OPEN` tokens therefore take KL(base || policy) over the whole vocabulary, which has
-no gradient until the wording drifts.
+and without any loss they decay. Its `OPEN` tokens therefore take KL(base || policy) over the whole vocabulary, which
+has no gradient until the wording drifts.
 
 Shapes: B episodes, T tokens after the prompt, N tokens, V vocabulary.
 """
