@@ -67,19 +67,22 @@ def summarize_runs(runs: list[Record]) -> tuple[float, float, tuple[float, float
     return fmean(before), fmean(after), (min(after - margins), min(1.0, max(after + margins)))
 
 
-def render_row(label: str, run: Record, default: Record) -> str:
-    """Return the line of one run, compared with its start or with the defaults' run of its seed."""
+def render_row(label: str, run: Record, default: Record | None) -> str:
+    """Return the line of one run, compared with its start or with the defaults' run of its seed, if any."""
     seed = run["seed"]
     before = read_scores([run], "before")[seed]
     after = read_scores([run], "after")[seed]
-    gain = 100 * (after - (before if run["arm"] == DEFAULTS else read_scores([default], "after")[seed]))
+    difference = ""
+    if default:
+        gain = 100 * (after - (before if run["arm"] == DEFAULTS else read_scores([default], "after")[seed]))
+        difference = f"{fmean(average_tools(run, gain).values()):+.1f} ± {estimate_margin(run, gain):.1f}"
     by_tool = sorted(average_tools(run, after).values())
     unrelated = np.array(run["tools"]) == ""
     cells = (
         label,
         f"{fmean(average_tools(run, before).values()):.3f}",
         f"{fmean(by_tool):.3f}{_describe_holders(run)}",
-        f"{fmean(average_tools(run, gain).values()):+.1f} ± {estimate_margin(run, gain):.1f}",
+        difference,
         f"{fmean(by_tool[:WEAKEST]):.2f}",
         f"{1 - before[unrelated].mean():.2f} to {1 - after[unrelated].mean():.2f}" if unrelated.any() else "",
         describe_time(run),

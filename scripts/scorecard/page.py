@@ -120,8 +120,8 @@ def render_tools(records: list[Record]) -> str:
             continue
         for arm in (DEFAULTS, *job.arms):
             label = f"**{job.title}** (`{name}`)" if arm == DEFAULTS else f"control: {arm}"
-            runs = [run for run in select_runs(records, name, arm) if run["seed"] in defaults]
-            lines = [by_tool.render_row(label, run, defaults[run["seed"]]) for run in runs]
+            runs = select_runs(records, name, arm)
+            lines = [by_tool.render_row(label, run, defaults.get(run["seed"])) for run in runs]
             rows += lines or [f"| {label} | | not measured | | | | | | |"]
     return by_tool.HEADER + "\n".join(rows) + "\n" if rows else ""
 
