@@ -35,18 +35,16 @@ class CpuMeter:
 
 
 @contextmanager
-def measure_cpu(file: Path | None = None) -> Iterator[CpuMeter]:
+def measure_cpu(file: Path) -> Iterator[CpuMeter]:
     """Yield a meter that a thread keeps up to date. Read it after the context.
 
-    A `file` stores the seconds, so that the count continues after an interruption.
+    The `file` stores the seconds, so that the count continues after an interruption.
     """
-    meter = CpuMeter(float(file.read_text()) if file and file.exists() else 0.0)
+    meter = CpuMeter(float(file.read_text()) if file.exists() else 0.0)
     ended = Event()
 
     def update() -> None:
-        seconds = meter.read_seconds()
-        if file:
-            write_atomically(file, str(seconds).encode())
+        write_atomically(file, str(meter.read_seconds()).encode())
 
     def follow() -> None:
         while not ended.wait(INTERVAL):

@@ -139,13 +139,14 @@ class Tools(Environments):
         ):
             if value:
                 raise RecipeError(f"{key} = {value}: does not apply to {self.noun}; remove it")
-        changed = recipe.selfplay.model_dump(exclude_defaults=True).keys() & {"group", "weight"}
+        given = recipe.selfplay.model_dump(exclude_defaults=True)
+        changed = given.keys() & {"group", "weight"}
         if "weight" in changed and not recipe.learner.prompts:
             raise RecipeError(
                 "selfplay.weight: has no effect with learner.prompts=0, where the base model writes"
             )
         has_targets = getattr(recipe.learner, "supervised", 0)
-        if recipe.selfplay.model_dump(exclude_defaults=True).get("reply_kl") and not has_targets:
+        if given.get("reply_kl") and not has_targets:
             raise RecipeError(
                 "selfplay.reply_kl: has no effect with learner.supervised=0; remove one of them"
             )
