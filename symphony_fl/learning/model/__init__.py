@@ -8,7 +8,7 @@ forward.py           the forward pass protocol; llama_forward.py: the plain one;
 memory_budget.py     the memory budget and estimates of a pass
 threads.py           single-threaded computation
 heap.py              heap trimming and checkpointed layers
-key_values.py        key-value caches; frozen_prefix.py: a long prefix in the layers below the adapter
+key_values.py        key-value caches; prefix_cache.py: reuse of a long prefix
 packed_linear.py     faster linear layers for decoding; autocast.py: products in bfloat16
 smollm2.py           a pinned pretrained model
 modules/             transformers' modules and peft

@@ -21,7 +21,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import numpy as np
 import torch
@@ -39,9 +39,11 @@ from symphony_fl.learning.model.layer_adapters import (
     named_parameters,
     save_adapters,
 )
+from symphony_fl.learning.model.llama_forward import Llama, read_prefix
 from symphony_fl.learning.model.model_check import ALL_LINEAR, check_adapter
 from symphony_fl.learning.model.observation import Observer, observe_modules
 from symphony_fl.learning.model.packed_linear import release_packed_weights
+from symphony_fl.learning.model.prefix_cache import SharedPrefix
 
 if TYPE_CHECKING:
     from peft import PeftModel
@@ -99,6 +101,7 @@ class Policy:
         self._modules: PeftModel | None = None
         self._adapter_is_on = True
         self._observer: Observer | None = None
+        self._shared_prefix: SharedPrefix | None = None
         with torch.random.fork_rng(devices=[]):  # A is drawn from the global generator
             if plain and base.weights is not None:
                 self._adapters = layer_adapters(base.weights, self._settings)
@@ -150,16 +153,32 @@ class Policy:
             assert self.base.weights is not None
             adapters = factors(self._adapters, self._settings) if self._adapter_is_on else {}
             llama = self.base.weights.with_adapters(adapters, autocast=self._autocast)
-            return LlamaForward(replace(llama, observer=self._observer))
+            return self._wrap_llama(llama)
         from symphony_fl.learning.model.modules.module_forward import ModuleForward, llama_of
 
         if self.modules_because is None:
-            return LlamaForward(
-                replace(llama_of(self.model, autocast=self._autocast), observer=self._observer)
-            )
+            return self._wrap_llama(llama_of(self.model, autocast=self._autocast))
         for name, module in self.model.named_modules():
             module.training = train and ".lora_dropout" in name
         return ModuleForward(self.model)
+
+    def _wrap_llama(self, llama: Llama) -> LlamaForward:
+        return LlamaForward(replace(llama, observer=self._observer, shared_prefix=self._shared_prefix))
+
+    @contextmanager
+    def share_prefix(self) -> Iterator[None]:
+        """Let the passes with gradient inside the context share a long prefix (`prefix_cache.py`).
+
+        The adapter's gradient is complete only after the context, and all its passes need the same adapter.
+        """
+        self._shared_prefix = SharedPrefix(
+            lambda ids: read_prefix(cast(LlamaForward, self.forward(train=True)).llama, ids)
+        )
+        try:
+            yield
+            self._shared_prefix.backward()
+        finally:
+            self._shared_prefix = None
 
     @contextmanager
     def observe(self, observer: Observer) -> Iterator[None]:

@@ -23,8 +23,9 @@ R non-padding tokens among the B n new ones.
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from itertools import accumulate
 from typing import Any, NamedTuple
@@ -33,12 +34,21 @@ import torch
 from torch.nn.functional import embedding, linear, scaled_dot_product_attention, silu
 
 from symphony_fl.learning.model.autocast import attend, multiply, multiply_back
-from symphony_fl.learning.model.frozen_prefix import FrozenPrefix, load_prefix, measure_prefix
 from symphony_fl.learning.model.heap import checkpoint_layer, trim_heap
 from symphony_fl.learning.model.key_values import ForkingKeyValues, KeyValues
 from symphony_fl.learning.model.memory_budget import PACKED_FROM, QUERY_BLOCK
 from symphony_fl.learning.model.observation import Observer, Site, observe_sites
 from symphony_fl.learning.model.packed_linear import apply_linear
+from symphony_fl.learning.model.prefix_cache import (
+    Prefix,
+    PrefixedKeyValues,
+    RecordingKeyValues,
+    SharedPrefix,
+    load_prefix,
+    measure_prefix,
+)
+
+SHORT_BLOCK = 256  # queries
 
 
 class Multipliers(NamedTuple):
@@ -133,6 +143,7 @@ class Llama:
     multipliers: Multipliers = field(default_factory=Multipliers)
     observer: Observer | None = None
     autocast: bool = False  # whether long inputs attend in bfloat16; the projections have their own flag
+    shared_prefix: SharedPrefix | None = None
 
     def apply(self, projection: Projection, x: torch.Tensor) -> torch.Tensor:
         """Compute a projection, and show it to the observer."""
@@ -151,6 +162,15 @@ class Llama:
             if any(one.a is not None for one in (layer.qkv, layer.out, layer.gate_up, layer.down)):
                 return index
         return 0
+
+    def hash_adapter(self) -> bytes:
+        """Return a digest of the adapter's factors in the decoder layers."""
+        digest = hashlib.sha256()
+        for layer in self.layers:
+            for projection in (layer.qkv, layer.out, layer.gate_up, layer.down):
+                for factor in (projection.a, projection.b):
+                    digest.update(b"none" if factor is None else factor.detach().cpu().numpy().tobytes())
+        return digest.digest()
 
     @property
     def is_wide(self) -> bool:
@@ -255,6 +275,44 @@ def llama_logits(
     return tokens.padded(llama.project(_apply_rms_norm(x, llama.norm, llama.eps)))
 
 
+def read_prefix(llama: Llama, ids: torch.Tensor, checkpointed: bool = False) -> Prefix:
+    """Read the tokens [1, P] at the start of a row. The frozen layers' result may come from the cache."""
+    first = llama.count_frozen_layers()
+    mask = torch.ones_like(ids)
+    positions = mask.cumsum(dim=1) - 1
+
+    def read_layers(earlier: Prefix, end: int, checkpointed: bool) -> Prefix:
+        cache = RecordingKeyValues()
+        cache.layers = list(earlier.layers)
+        layers = range(len(earlier.layers), end)
+        states = _apply_layers(llama, layers, earlier.states, mask, positions, cache, checkpointed)
+        return Prefix(states, cache.layers)
+
+    frozen = load_prefix(
+        llama.embedding,
+        _identify_prefix(llama, ids),
+        lambda: read_layers(Prefix(_embed(llama, ids)[0], []), first, False),
+    )
+    return read_layers(frozen, len(llama.layers), checkpointed)
+
+
+def _identify_prefix(llama: Llama, ids: torch.Tensor) -> tuple[int, ...]:
+    """Return all that the frozen layers' result depends on, besides the base model."""
+    return llama.count_frozen_layers(), llama.autocast, *ids[0].tolist()
+
+
+def _obtain_prefix(llama: Llama, ids: torch.Tensor, checkpointed: bool) -> Prefix:
+    """Return the prefix of `ids` [1, P] in all layers, and read only those that no earlier pass has read."""
+    if not torch.is_grad_enabled():
+        key = (llama.hash_adapter(), *_identify_prefix(llama, ids))
+        return load_prefix(llama.embedding, key, partial(read_prefix, llama, ids))
+    # The memory plan counts activations in all layers. The frozen ones' share must hold the prefix during other passes.
+    has_room = not checkpointed and 2 * llama.count_frozen_layers() >= len(llama.layers)
+    if has_room and llama.shared_prefix and (shared := llama.shared_prefix.load(ids)):
+        return shared
+    return read_prefix(llama, ids, checkpointed)
+
+
 def _run_layers(
     llama: Llama,
     ids: torch.Tensor,
@@ -267,12 +325,44 @@ def _run_layers(
 
     ``checkpointed`` saves only each layer's input, and recomputes the layer in the backward pass.
     """
-    bias = _build_attention_bias(mask, ids.shape[1])
+    tokens = _pack_tokens(llama, mask, ids.shape[1])
+    layers = range(len(llama.layers))
+    length = measure_prefix(mask, ids.shape[1]) if llama.is_wide else 0
+    if not (length and llama.count_frozen_layers()):
+        x = tokens.packed(_embed(llama, ids))
+        return tokens, _apply_layers(llama, layers, x, mask, positions, cache, checkpointed)
+    prefix = _obtain_prefix(llama, ids[:, :length], checkpointed)
+    later = mask if mask.dim() == 2 else mask[:, :, length:]
+    x = tokens.packed(_embed(llama, ids))[length:]
+    prefixed = PrefixedKeyValues(prefix, cache)
+    x = _apply_layers(llama, layers, x, later, positions[:, length:], prefixed, checkpointed)
+    return tokens, torch.cat([prefix.states, x])
+
+
+def _pack_tokens(llama: Llama, mask: torch.Tensor, new: int) -> Packing:
+    """Return the packing of the `new` last tokens. A tree has no padding."""
+    present = mask[:, -new:] if mask.dim() == 2 else mask.new_ones(len(mask), new)
+    return Packing(present, drop=llama.packs and llama.is_wide)
+
+
+def _embed(llama: Llama, ids: torch.Tensor) -> torch.Tensor:
+    return _scale(embedding(ids, llama.embedding), llama.multipliers.embedding)
+
+
+def _apply_layers(
+    llama: Llama,
+    layers: range,
+    x: torch.Tensor,
+    mask: torch.Tensor,
+    positions: torch.Tensor,
+    cache: KeyValues | None,
+    checkpointed: bool,
+) -> torch.Tensor:
+    """Pass packed states [R, hidden] through these layers."""
+    new = positions.shape[1]
+    bias = _build_attention_bias(mask, new)
     rotation = _compute_rotary(llama, positions)
-    present = mask[:, -ids.shape[1] :] if mask.dim() == 2 else torch.ones_like(ids)
-    tokens = Packing(present, drop=llama.packs and llama.is_wide)
-    x = tokens.packed(embedding(ids, llama.embedding))  # [R, hidden], as everywhere outside attention
-    x = _scale(x, llama.multipliers.embedding)
+    tokens = _pack_tokens(llama, mask, new)
 
     def apply_layer(x: torch.Tensor, layer_index: int) -> torch.Tensor:
         layer = llama.layers[layer_index]
@@ -286,48 +376,11 @@ def _run_layers(
         )
         return torch.add(x, gated, alpha=llama.multipliers.residual)
 
-    first = 0
-    if (
-        llama.is_wide
-        and (length := measure_prefix(mask, ids.shape[1]))
-        and (first := llama.count_frozen_layers())
-    ):
-        x = _run_frozen_layers(
-            replace(llama, layers=llama.layers[:first]), ids, mask, positions, cache, length
-        )
-    for layer_index in range(first, len(llama.layers)):
-        if llama.is_wide and (layer_index == 0 or ids.shape[1] > 1):
+    for layer_index in layers:
+        if llama.is_wide and (layer_index == 0 or new > 1):
             trim_heap()
         x = checkpoint_layer(apply_layer, x, layer_index) if checkpointed else apply_layer(x, layer_index)
-    return tokens, x
-
-
-@torch.no_grad()
-def _run_frozen_layers(
-    frozen: Llama,
-    ids: torch.Tensor,
-    mask: torch.Tensor,
-    positions: torch.Tensor,
-    cache: KeyValues | None,
-    length: int,
-) -> torch.Tensor:
-    """Return the states [R, hidden] of one row whose first ``length`` tokens may have been read before."""
-    start = ids[:, :length]
-
-    def read() -> FrozenPrefix:
-        own = KeyValues()
-        states = _run_layers(frozen, start, torch.ones_like(start), positions[:, :length], own)[1]
-        return FrozenPrefix(states, [(keys.contiguous(), values) for keys, values in own.layers])
-
-    prefix = load_prefix(frozen.embedding, (len(frozen.layers), frozen.autocast, *start[0].tolist()), read)
-    whole = KeyValues()
-    whole.layers = list(prefix.layers)
-    later = mask if mask.dim() == 2 else mask[:, :, length:]
-    rest = _run_layers(frozen, ids[:, length:], later, positions[:, length:], whole)[1]
-    if cache is not None:
-        for index, (keys, values) in enumerate(whole.layers):
-            cache.append(index, keys, values)
-    return torch.cat([prefix.states, rest])
+    return x
 
 
 def _project_gated(llama: Llama, down: Projection, gate_up: torch.Tensor) -> torch.Tensor:
@@ -411,7 +464,7 @@ def _compute_attention(
     elif llama.is_wide and new == 1:
         mixed = scaled_dot_product_attention(queries, keys, values, bias[:, 0])
     elif llama.is_wide:
-        mixed = _attend_in_blocks(rotated_queries, keys, values, bias[:, 0], llama.autocast)
+        mixed = _attend_in_blocks(rotated_queries, keys, values, bias[:, 0], llama)
     else:
         scores = torch.matmul(queries, keys.transpose(2, 3)).view(rows, kv_heads, -1, new, keys.shape[2])
         weights = torch.add(bias, scores, alpha=size**-0.5).softmax(dim=-1)
@@ -420,16 +473,18 @@ def _compute_attention(
 
 
 def _attend_in_blocks(
-    queries: torch.Tensor, keys: torch.Tensor, values: torch.Tensor, bias: torch.Tensor, autocast: bool
+    queries: torch.Tensor, keys: torch.Tensor, values: torch.Tensor, bias: torch.Tensor, llama: Llama
 ) -> torch.Tensor:
     """Return the fused attention [B, H, n, D] under a causal bias [B, 1, n, L]."""
     new = queries.shape[2]
-    compute = attend if autocast else partial(scaled_dot_product_attention, enable_gqa=True)
-    if new <= QUERY_BLOCK:
+    compute = attend if llama.autocast else partial(scaled_dot_product_attention, enable_gqa=True)
+    # Short blocks skip more masked keys. Fully adapted models keep the rounding of released warm starts.
+    block = SHORT_BLOCK if llama.count_frozen_layers() and not llama.autocast else QUERY_BLOCK
+    if new <= block:
         return compute(queries, keys, values, bias)
     blocks = []
-    for start in range(0, new, QUERY_BLOCK):
-        own = slice(start, start + QUERY_BLOCK)
+    for start in range(0, new, block):
+        own = slice(start, start + block)
         seen = slice(keys.shape[2] - new + own.stop)
         inputs = queries[:, :, own], keys[:, :, seen], values[:, :, seen], bias[:, :, own, seen]
         blocks.append(compute(*inputs))

@@ -16,7 +16,7 @@ import torch
 from torch.nn.functional import linear
 from torch.utils.weak import WeakIdKeyDictionary
 
-MAX_ROWS = 64  # BLAS is as fast with more
+MAX_ROWS = 256  # BLAS is as fast with more
 MIN_WEIGHTS = 1 << 16
 SUBNORMAL_STEP = 2.0**-24  # of float16
 

@@ -14,6 +14,7 @@ from functools import partial
 
 import numpy as np
 import torch
+from torch.nn.functional import cross_entropy
 from torch.nn.utils.rnn import pad_sequence
 
 from symphony_fl.learning.model.adapters import Policy
@@ -25,7 +26,7 @@ from symphony_fl.learning.rl.batches import TextRows
 from symphony_fl.learning.rl.micro_batches import split_rows
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.shared_prompts import capture_logits, score_tokens
-from symphony_fl.learning.rl.token_scores import compute_token_kl, gather_logprobs
+from symphony_fl.learning.rl.token_scores import compute_token_kl
 
 EpisodeTokens = tuple[list[int], list[int], list[int]]
 """The prompt's ids, the further ids, and for each of those a 1 if it is a target, or else 0 or `OPEN`."""
@@ -79,7 +80,7 @@ def compute_episode_losses(
 def _capture_base(policy: Policy, rows: TextRows, is_needed_B: torch.Tensor) -> Reference:
     """Return the base model's logits, which are valid in the needed rows."""
     needed = rows[is_needed_B]
-    # Unlike a disabled adapter, one of zeros reuses the frozen layers' reading of the tools.
+    # Unlike a disabled adapter, one of zeros reuses the cached readings of the tools.
     with policy.holding(np.zeros_like(policy.get())):
         read_logits = capture_logits(policy.forward(train=False), needed.tokens)
     starts_B = (is_needed_B.cumsum(dim=0) - 1) * needed.completion_ids.shape[1]
@@ -95,7 +96,8 @@ def _score_anchored(
     indices_N: torch.Tensor,
 ) -> torch.Tensor:
     """Return each token's log-probability, or for an open one the negative divergence from the reference."""
-    scores_N = gather_logprobs(logits_NV, ids_BT.flatten()[indices_N])
+    # Over a large vocabulary, the fused kernel is several times as fast as `gather_logprobs`.
+    scores_N = -cross_entropy(logits_NV, ids_BT.flatten()[indices_N], reduction="none")
     is_open_N = is_open_BT.flatten()[indices_N]
     if not is_open_N.any():
         return scores_N

@@ -18,6 +18,7 @@ from symphony_fl.learning.model.packed_linear import release_packed_weights
 from symphony_fl.learning.rl.token_tree import TokenTree
 
 LONG_PREFIX = 384  # tokens from which the common start of the prompts decides the cost of a batch
+PREFIX_SHARE = 0.75  # of a row, from which a shorter start does too
 TREE_TOKENS = 2048  # of a tree besides that start; attention is quadratic in its size
 
 
@@ -66,17 +67,18 @@ def distinct_rows(*columns: torch.Tensor) -> tuple[torch.Tensor, torch.Tensor]:
     )
 
 
-def count_long_prefix(prompts: Sequence[list[int]]) -> int:
-    """Return the length of the common start of several prompts, or 0 if it is below `LONG_PREFIX`."""
+def count_long_prefix(prompts: Sequence[list[int]], least: int = LONG_PREFIX) -> int:
+    """Return the length of the common start of several prompts, or 0 if it is below `least`."""
     shared = len(commonprefix(prompts)) if len(prompts) > 1 else 0
-    return shared if shared >= LONG_PREFIX else 0
+    return shared if shared >= least else 0
 
 
 def _measure_prefix(tokens: Tokens) -> int:
-    """Return `count_long_prefix` of a batch."""
-    if tokens.widths[0] < LONG_PREFIX:
+    """Return `count_long_prefix` of a batch. Half the length suffices if the start makes up most of each row."""
+    least = min(LONG_PREFIX, max(LONG_PREFIX // 2, int(PREFIX_SHARE * sum(tokens.widths))))
+    if tokens.widths[0] < least:
         return 0
-    return count_long_prefix([prompt for prompt, _ in tokens.list_rows()])
+    return count_long_prefix([prompt for prompt, _ in tokens.list_rows()], least)
 
 
 def prefers_tree(forward: Forward | None, tokens: Tokens) -> bool:

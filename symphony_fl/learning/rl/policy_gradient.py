@@ -147,6 +147,7 @@ class PolicyGradient:
         with meter.clock("backward"), ExitStack() as hooks:
             if isinstance(self.optimizer, Whitened):
                 hooks.enter_context(self.policy.observe(self.optimizer.observe))
+            hooks.enter_context(self.policy.share_prefix())
             self.optimizer.zero_grad()
             for loss in losses:
                 if not loss.isfinite():

@@ -33,7 +33,6 @@ from symphony_fl.learning.rl.token_scores import Score, gather_logprobs, score_l
 from symphony_fl.learning.rl.token_tree import TokenTree
 
 SHORT_BATCH = 1536  # tokens up to which the attention of a tree costs little
-TREE_CHUNK = 256  # tokens
 MIN_SHARED_PREFIX = 24  # tokens; a shorter prefix does not pay for a forward pass of its own
 
 
@@ -123,8 +122,6 @@ def score_tokens(
         if isinstance(forward, BudgetedForward):
             chunk = plan_memory(forward.shape, sum(tokens.widths)).chunk_tokens
             if is_tree:
-                if prefers_tree(forward, part):  # episodes differ in length, and chunks omit the padding
-                    chunk = min(chunk, TREE_CHUNK)
                 return score_states(
                     forward, _read_tree(forward, part), indices, part.completion_mask, score, chunk
                 )
@@ -145,7 +142,9 @@ def capture_logits(forward: Forward, tokens: Tokens) -> Callable[[torch.Tensor],
     with torch.no_grad():
         if not isinstance(forward, BudgetedForward) or forward.trains_head:
             return completion_logits(forward, *tokens).flatten(0, 1).__getitem__
-        states = map_micro_batches(forward, tokens, lambda part, _: _read_states(forward, part), shares=False)
+        is_tree = prefers_tree(forward, tokens)
+        read = _read_tree if is_tree else _read_states
+        states = map_micro_batches(forward, tokens, lambda part, _: read(forward, part), shares=is_tree)
     return lambda indices: forward.project(states.flatten(0, 1)[indices]).detach()
 
 

@@ -1,11 +1,10 @@
 """Rows with a long common start are read as one tree, with the gradient of separate rows."""
 
 import pytest
-import torch
 from random_models import ARCHITECTURES
 from random_policies import compute_gradient, compute_reference_logprobs, create_policy, measure_error
 
-from symphony_fl.learning.model import frozen_prefix, llama_forward, memory_budget
+from symphony_fl.learning.model import llama_forward, memory_budget
 from symphony_fl.learning.model.forward import LlamaForward
 from symphony_fl.learning.rl import micro_batches
 from symphony_fl.learning.rl.batches import encoded
@@ -62,24 +61,12 @@ def test_a_small_budget_checkpoints_and_splits_the_tree(passes, monkeypatch):
     assert all(tokens <= 22 and checkpointed for tokens, checkpointed in passes)
 
 
-@pytest.mark.parametrize("as_tree", [True, False])
-def test_the_layers_below_the_adapter_read_a_prefix_once(monkeypatch, as_tree):
-    monkeypatch.setattr(frozen_prefix, "MIN_TOKENS", 8)
-    monkeypatch.setattr(frozen_prefix, "BLOCK", 8)
-    if not as_tree:
-        monkeypatch.setattr(micro_batches, "LONG_PREFIX", 99)
-        monkeypatch.setattr("symphony_fl.learning.rl.shared_prompts.MIN_SHARED_PREFIX", 8)
-    reads = []
-
-    def record(*parts):
-        reads.append(len(parts[0]))
-        return frozen_prefix.FrozenPrefix(*parts)
-
-    monkeypatch.setattr(llama_forward, "FrozenPrefix", record)
-    policy = create_policy("llama", {"layers": 1}, **WIDE)
-    rows = encoded(policy.base.tokenizer, PAIRS, policy.base.device)
-    with torch.no_grad():
-        assert torch.equal(*(rows.logprobs(policy.forward(train=False)) for _ in range(2)))
-    policy.set(policy.get() * 2)
-    assert measure_gradient_error(policy) < 1e-4
-    assert reads == [8]
+@pytest.mark.parametrize(
+    ("start", "rest", "is_tree"), [(40, 90, True), (30, 4, True), (30, 20, False), (15, 1, False)]
+)
+def test_a_shorter_start_is_a_tree_only_if_it_is_most_of_a_row(monkeypatch, start, rest, is_tree):
+    monkeypatch.setattr(micro_batches, "LONG_PREFIX", 40)
+    policy = create_policy("llama", **WIDE)
+    pairs = [("s" * start + letter, "a" * rest) for letter in "xy"]
+    rows = encoded(policy.base.tokenizer, pairs, policy.base.device)
+    assert micro_batches.prefers_tree(policy.forward(train=True), rows.tokens) == is_tree
