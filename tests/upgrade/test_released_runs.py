@@ -16,10 +16,10 @@ from clients.home.founding import HomeError
 from clients.home.home import Home
 from clients.home.homes import Homes
 from clients.home.pins import PinsError
+from symphony_fl.build.components import install_sources
 from symphony_fl.build.learners import recipe_policy, recipe_start
 from symphony_fl.cli.main import main
 from symphony_fl.config.recipe import load_recipe
-from symphony_fl.exchange.flat import digest
 from symphony_fl.identity.key_file import KeyFileError, open_key_file
 from symphony_fl.learning.privacy.budget import read_budget
 from symphony_fl.metrics.history import History
@@ -80,14 +80,6 @@ def read_files(folder):
 def read_adapter(folder):
     tensors = load_file(folder / "adapter_model.safetensors")
     return np.concatenate([tensors[name].ravel() for name in sorted(tensors)])
-
-
-def has_recorded_start(run):
-    """Return whether this machine builds the initial adapter that the run evaluated."""
-    recipe = load_recipe(str(run / "recipe.json"))
-    start, _ = recipe_start(recipe, recipe_policy(recipe))
-    (recorded,) = {event.adapter for event in History(run / "history.jsonl").events("evaluate", 0)}
-    return digest(start).hex() == recorded
 
 
 def check_resumed(run, finished):
@@ -151,9 +143,10 @@ def test_both_cohorts_of_a_run_resume(unpack, unpack_inputs):
 
 
 @pytest.mark.integration
-def test_a_private_run_resumes_within_its_stored_budget(unpack, unpack_inputs):
+def test_a_private_run_resumes_within_its_stored_budget(unpack, unpack_inputs, monkeypatch):
     """No seed repeats its noise, so the spending is compared instead of the adapter."""
     unpack_inputs("0.4")
+    monkeypatch.setenv("SYMPHONY_CACHE", str(unpack("0.4", "cache")))
     run = unpack("0.4", "interrupted/private")
     finished = unpack("0.4", "finished/private")
     assert load_recipe(str(run / "recipe.yaml")).digest == read_result(finished)["recipe_digest"]
@@ -162,12 +155,21 @@ def test_a_private_run_resumes_within_its_stored_budget(unpack, unpack_inputs):
 
     result = run_here(str(run / "recipe.json"), [], run)
 
-    assert (result["status"], result["rounds"]) == ("completed", 3)
-    # The archive lacks the cached warm start. If this CPU rounds it differently, the undelivered updates do not fit.
-    assert result["refused"] == ({} if has_recorded_start(run) else {"wrong_base": 2})
+    assert (result["status"], result["rounds"], result["refused"]) == ("completed", 3, {})
     assert before.compute_total() < result["privacy"]["epsilon"] <= 8
     for agent in ("agents/0000", "agents/0001"):
         assert read_budget(run / agent).runs == read_budget(finished / agent).runs
+
+
+@pytest.mark.integration
+def test_a_private_run_rebuilds_its_warm_start_up_to_rounding(unpack, unpack_inputs, tmp_path, monkeypatch):
+    unpack_inputs("0.4")
+    monkeypatch.setenv("SYMPHONY_CACHE", str(tmp_path / "empty"))
+    recipe = load_recipe(str(unpack("0.4", "interrupted/private") / "recipe.json"))
+    install_sources(recipe, 0)
+    start, _ = recipe_start(recipe, recipe_policy(recipe))
+    (released,) = unpack("0.4", "cache").glob("models/*/adapter.npy")
+    np.testing.assert_allclose(start, np.load(released), atol=1e-5)
 
 
 def test_a_private_run_opens_and_exports_unchanged(unpack, unpack_inputs, tmp_path):

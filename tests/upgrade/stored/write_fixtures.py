@@ -10,7 +10,7 @@ surface-RELEASE.json   commands and flags, recipe keys and HTTP routes
 data-RELEASE.tar.xz    bundled recipes, runs and a gateway database; the keys in it protect nothing
                        from b85a6fcd also: a run on model-written rows, devices, and messages of the drop-in
                        from 0.3 also: a database run, a reward run, their answers, peers and invitations
-                       from 0.4 also: a private run from one file, a run with tools, and two cohorts
+                       from 0.4 also: a private run from one file with its warm start, a run with tools, and two cohorts
 """
 
 import dataclasses
@@ -141,6 +141,17 @@ def write_train_runs(root):
                 from released_jobs import record_answers
 
                 (root / f"inputs/{name}-answers.json").write_text(json.dumps(record_answers(run)))
+            if name == "private":
+                copy_start(root, recipe)
+
+
+def copy_start(root, recipe):
+    """Copy a run's cached warm start, which another CPU would round differently."""
+    from symphony_fl.build.learners import start_name
+    from symphony_fl.learning.model.model_cache import models_folder
+
+    (file,) = models_folder().glob(f"{start_name(recipe)}-*/adapter.npy")
+    shutil.copytree(file.parent, root / "cache/models" / file.parent.name)
 
 
 def write_caller(folder):
