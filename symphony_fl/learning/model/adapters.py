@@ -143,27 +143,33 @@ class Policy:
                 install(self._modules, self._adapters)
         return self._modules
 
-    def forward(self, *, train: bool) -> Forward:
+    def forward(self, *, train: bool, common_start: int = 0) -> Forward:
         """Return the forward pass with the current adapter. Call this again after the adapter changes.
 
         ``train`` enables the adapter's dropout. The base model's stays off, as it is during sampling.
+        For some rows of a batch, ``common_start`` is the number of tokens that all its prompts share. The rows then
+        reuse the batch's prefix instead of reading a longer one of their own.
         """
         self._check_views()
         if self._adapters is not None:
             assert self.base.weights is not None
             adapters = factors(self._adapters, self._settings) if self._adapter_is_on else {}
             llama = self.base.weights.with_adapters(adapters, autocast=self._autocast)
-            return self._wrap_llama(llama)
+            return self._wrap_llama(llama, common_start)
         from symphony_fl.learning.model.modules.module_forward import ModuleForward, llama_of
 
         if self.modules_because is None:
-            return self._wrap_llama(llama_of(self.model, autocast=self._autocast))
+            return self._wrap_llama(llama_of(self.model, autocast=self._autocast), common_start)
         for name, module in self.model.named_modules():
             module.training = train and ".lora_dropout" in name
         return ModuleForward(self.model)
 
-    def _wrap_llama(self, llama: Llama) -> LlamaForward:
-        return LlamaForward(replace(llama, observer=self._observer, shared_prefix=self._shared_prefix))
+    def _wrap_llama(self, llama: Llama, common_start: int) -> LlamaForward:
+        return LlamaForward(
+            replace(
+                llama, observer=self._observer, shared_prefix=self._shared_prefix, prefix_limit=common_start
+            )
+        )
 
     @contextmanager
     def share_prefix(self) -> Iterator[None]:

@@ -12,7 +12,7 @@ In a narrow model, the number of operations sets the cost:
 
 In a wide one (`PACKED_FROM`), arithmetic and memory do. Its weights are never copied, padding is left out of the linear
 layers, attention is fused, and the key-value cache stores each prompt once. Its products may run in bfloat16
-(`autocast.py`).
+(`autocast.py`), and its passes may share a long prefix (`prefix_cache.py`).
 
 Touvron et al., "LLaMA", arXiv 2302.13971; rotary positions: Su et al., arXiv 2104.09864; grouped queries: Ainslie et
 al., arXiv 2305.13245.
@@ -144,6 +144,7 @@ class Llama:
     observer: Observer | None = None
     autocast: bool = False  # whether long inputs attend in bfloat16; the projections have their own flag
     shared_prefix: SharedPrefix | None = None
+    prefix_limit: int = 0  # tokens; 0 for none
 
     def apply(self, projection: Projection, x: torch.Tensor) -> torch.Tensor:
         """Compute a projection, and show it to the observer."""
@@ -327,7 +328,7 @@ def _run_layers(
     """
     tokens = _pack_tokens(llama, mask, ids.shape[1])
     layers = range(len(llama.layers))
-    length = measure_prefix(mask, ids.shape[1]) if llama.is_wide else 0
+    length = measure_prefix(mask, ids.shape[1], llama.prefix_limit) if llama.is_wide else 0
     if not (length and llama.count_frozen_layers()):
         x = tokens.packed(_embed(llama, ids))
         return tokens, _apply_layers(llama, layers, x, mask, positions, cache, checkpointed)

@@ -15,7 +15,7 @@ from torch.utils.weak import WeakIdKeyDictionary
 
 from symphony_fl.learning.model.key_values import KeyValues
 
-MIN_TOKENS = 384
+MIN_TOKENS = 384  # above `packed_linear.MAX_ROWS`, so that decoding and training round a prefix alike
 MAX_TOKENS = 4096
 BLOCK = 64  # prefixes of nearly the same length share an entry
 ENTRIES = 3  # per model: the frozen layers, the current adapter and a reference
@@ -89,10 +89,14 @@ class SharedPrefix:
 
     def backward(self) -> None:
         """Add the prefix's part of the losses' gradient to the adapter."""
-        used = [
-            (source, copy.grad) for source, copy in self._pairs if copy.grad is not None and copy.grad.any()
-        ]
-        torch.autograd.backward([source for source, _ in used], [gradient for _, gradient in used])
+        sources = []
+        gradients = []
+        for source, copy in self._pairs:
+            if copy.grad is not None and copy.grad.any():  # the last states rarely predict a scored token
+                sources.append(source)
+                gradients.append(copy.grad)
+        if sources:
+            torch.autograd.backward(sources, gradients)
 
     def _detach(self, source: torch.Tensor) -> torch.Tensor:
         if not source.requires_grad:
@@ -102,12 +106,16 @@ class SharedPrefix:
         return copy
 
 
-def measure_prefix(mask: torch.Tensor, new: int) -> int:
-    """Return the reusable length of a single row or tree of `new` tokens that nothing precedes; otherwise 0."""
+def measure_prefix(mask: torch.Tensor, new: int, limit: int = 0) -> int:
+    """Return the reusable length of a single row or tree of `new` tokens that nothing precedes; otherwise 0.
+
+    A `limit` above 0 bounds the length.
+    """
     if len(mask) > 1 or mask.shape[-1] != new or new <= MIN_TOKENS:
         return 0
     seen_by_last = mask.reshape(-1, new)[-1, :-1]
-    length = min(MAX_TOKENS, int(seen_by_last.long().cumprod(dim=0).sum())) // BLOCK * BLOCK
+    common = int(seen_by_last.long().cumprod(dim=0).sum())
+    length = min(common, limit or common, MAX_TOKENS) // BLOCK * BLOCK
     return length if length >= MIN_TOKENS else 0
 
 

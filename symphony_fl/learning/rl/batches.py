@@ -65,6 +65,7 @@ class Batch:
     all_tokens: int
     anchor: Anchor | None
     turn_mask: torch.Tensor | None = None
+    common_start: int = 0  # tokens that the prompts of the whole batch share, if they are many
 
     @property
     def sampled_mask(self) -> torch.Tensor:
@@ -84,6 +85,7 @@ class Batch:
                 self.all_tokens,
                 self.anchor,
                 self.sampled_mask[part, : selected.widths[1]],
+                self.common_start,
             )
 
 

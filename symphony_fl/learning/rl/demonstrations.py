@@ -23,7 +23,7 @@ from symphony_fl.learning.prompts.context import prompt_tokens
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.tool_formats import OPEN
 from symphony_fl.learning.rl.batches import TextRows
-from symphony_fl.learning.rl.micro_batches import split_rows
+from symphony_fl.learning.rl.micro_batches import measure_common_start, split_rows
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.shared_prompts import capture_logits, score_tokens
 from symphony_fl.learning.rl.token_scores import compute_token_kl
@@ -82,7 +82,8 @@ def _capture_base(policy: Policy, rows: TextRows, is_needed_B: torch.Tensor) -> 
     needed = rows[is_needed_B]
     # Unlike a disabled adapter, one of zeros reuses the cached readings of the tools.
     with policy.holding(np.zeros_like(policy.get())):
-        read_logits = capture_logits(policy.forward(train=False), needed.tokens)
+        forward = policy.forward(train=False, common_start=measure_common_start(rows.tokens))
+        read_logits = capture_logits(forward, needed.tokens)
     starts_B = (is_needed_B.cumsum(dim=0) - 1) * needed.completion_ids.shape[1]
     width = rows.completion_ids.shape[1]
     return lambda indices_N: read_logits(starts_B[indices_N // width] + indices_N % width)

@@ -73,7 +73,7 @@ def count_long_prefix(prompts: Sequence[list[int]], least: int = LONG_PREFIX) ->
     return shared if shared >= least else 0
 
 
-def _measure_prefix(tokens: Tokens) -> int:
+def measure_common_start(tokens: Tokens) -> int:
     """Return `count_long_prefix` of a batch. Half the length suffices if the start makes up most of each row."""
     least = min(LONG_PREFIX, max(LONG_PREFIX // 2, int(PREFIX_SHARE * sum(tokens.widths))))
     if tokens.widths[0] < least:
@@ -83,7 +83,7 @@ def _measure_prefix(tokens: Tokens) -> int:
 
 def prefers_tree(forward: Forward | None, tokens: Tokens) -> bool:
     """Return whether a batch is scored as a `TokenTree`."""
-    return getattr(forward, "reads_trees", False) and _measure_prefix(tokens) > 0
+    return getattr(forward, "reads_trees", False) and measure_common_start(tokens) > 0
 
 
 def _fits_tree(plan: MemoryPlan, mode: Mode, tree: TokenTree) -> bool:
@@ -93,7 +93,7 @@ def _fits_tree(plan: MemoryPlan, mode: Mode, tree: TokenTree) -> bool:
 
 def _split_trees(plan: MemoryPlan, tokens: Tokens, mode: Mode, max_rows: int) -> Iterator[slice]:
     """Yield consecutive micro-batches, each with as large a tree as the budget and `TREE_TOKENS` allow."""
-    shared = _measure_prefix(tokens)
+    shared = measure_common_start(tokens)
     max_nodes = shared + max(shared, TREE_TOKENS)
     tree = TokenTree()
     start = 0
@@ -155,7 +155,9 @@ def split_rows(
     prompt_keys = distinct_rows(*tokens[:2])[1].tolist() if shares_prompts else row_keys
     prompt_lengths = tokens.prompt_mask.sum(dim=1).tolist()
     lengths = tokens.completion_mask.sum(dim=1).tolist()
-    shared = _measure_prefix(tokens) if mode == "sample" and getattr(forward, "shares_cache", False) else 0
+    shared = (
+        measure_common_start(tokens) if mode == "sample" and getattr(forward, "shares_cache", False) else 0
+    )
 
     def find_end(start: int) -> int:
         """Return the exclusive end of the micro-batch at `start`. If memory runs out, prefer a prompt boundary."""

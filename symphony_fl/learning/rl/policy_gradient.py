@@ -25,6 +25,7 @@ from symphony_fl.learning.rl.adamw import AdamW, load_optimizer_arrays, optimize
 from symphony_fl.learning.rl.batches import Anchor, Batch, Scored, encoded
 from symphony_fl.learning.rl.grpo_loss import grpo_loss, k3
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
+from symphony_fl.learning.rl.micro_batches import Tokens, measure_common_start
 from symphony_fl.learning.rl.sampling import Rollout, generate
 from symphony_fl.learning.rl.shared_prompts import completion_logprobs
 from symphony_fl.learning.rl.whitened import Whitened
@@ -226,6 +227,7 @@ class PolicyGradient:
         length_NG = (rollout.prompt_mask.sum(dim=1) + mask.sum(dim=1)).view(-1, scored.samples)
         group_length_B = length_NG.amax(dim=1).repeat_interleave(scored.samples)
         rows = rows[group_length_B[rows].argsort(descending=True, stable=True)]
+        tokens = Tokens(rollout.prompt_ids, rollout.prompt_mask, rollout.completion_ids, mask)
         return Batch(
             rollout.prompt_ids[rows],
             rollout.prompt_mask[rows],
@@ -237,6 +239,7 @@ class PolicyGradient:
             all_tokens=int(rollout.sampled_mask.sum()),
             anchor=anchor,
             turn_mask=rollout.sampled_mask[rows],
+            common_start=measure_common_start(tokens),
         )
 
     def _compute_loss(self, part: Batch, weight: float, metrics: list[_Metric]) -> torch.Tensor:
@@ -297,7 +300,7 @@ class PolicyGradient:
     def _compute_logprobs(self, part: Batch) -> torch.Tensor:
         """Return the completion tokens' log-probabilities [B, T] at the sampling temperature, in training mode."""
         return completion_logprobs(
-            self.policy.forward(train=True),
+            self.policy.forward(train=True, common_start=part.common_start),
             part.prompt_ids,
             part.prompt_mask,
             part.completion_ids,

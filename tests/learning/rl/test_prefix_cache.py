@@ -8,7 +8,7 @@ from random_policies import compute_gradient, compute_reference_logprobs, create
 from symphony_fl.learning.model import llama_forward, memory_budget, prefix_cache
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl import micro_batches, shared_prompts
-from symphony_fl.learning.rl.batches import encoded
+from symphony_fl.learning.rl.batches import Scored, encoded
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 
@@ -132,3 +132,13 @@ def test_recomputed_micro_batches_share_the_prefix(policy, reads, monkeypatch):
     rows = encode_rows(policy, texts=("x", "yes", "no", "zz"))
     assert measure_error(*take_step(policy, [rows])) < 1e-4
     assert reads == [FROZEN, ADAPTED]
+
+
+def test_a_step_on_one_group_reads_the_prefix_of_the_whole_batch(policy, reads, monkeypatch):
+    monkeypatch.setattr(micro_batches, "LONG_PREFIX", len(START))
+    settings = GRPOSettings(prompts=2, samples=2, learning_rate=1e-3, max_new_tokens=4)
+    gradient = PolicyGradient(policy, settings)
+    rollout = gradient.sample([START + "a long request", START + "one more request"], 2, seed=0)
+    advantages = torch.tensor([1.0, -1.0, 0.0, 0.0])
+    gradient.update([Scored(rollout, gradient.digest(), advantages, 2)], 0, Meter())
+    assert reads == [FROZEN, ADAPTED, ADAPTED]
