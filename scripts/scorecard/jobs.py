@@ -186,13 +186,6 @@ JOBS = {
                 "adapter.alpha=6",  # keeps the norm of a step's change
                 "adapter.layers=8",
             ),
-            "4 rounds of 12 steps, 7% of the signs": (
-                "rounds=4",
-                "learner.steps=12",
-                "learner.optimizer=whitened",
-                "exchange.selection=topk",
-                "exchange.selection.density=0.07",
-            ),
             "16 rounds of AdamW": (
                 "rounds=16",
                 "learner.optimizer=adamw",
