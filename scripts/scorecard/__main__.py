@@ -39,7 +39,7 @@ def main() -> None:
     ).resolve()
     for name in options.jobs or JOBS:
         arms = [DEFAULTS, *JOBS[name].arms]
-        if not JOBS[name].is_by_tool:
+        if JOBS[name].alternative:
             arms.append(ALTERNATIVE)
         if unknown := set(options.arm or ()) - set(arms):
             parser.error(f"{name} has no arm {min(unknown)!r}")

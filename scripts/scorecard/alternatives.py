@@ -30,7 +30,6 @@ from symphony_fl.sources.databases.names import quote_name
 from symphony_fl.storage.folders import write_json
 from symphony_fl.training.plan import TrainRequest, plan_training
 
-UNTRAINED_ROWS = 100  # a search with 1.7B parameters takes most of a CPU minute per row
 PLAIN_SQL = ("tasks.rows.grammar=templates", "tasks.rows.candidates=0", "tasks.rows.max_new_tokens=256")
 WHOLE_TABLES = 50  # of a larger database, only the tables of our own prompt are shown
 REPORT_EVERY = 20  # rows
@@ -72,10 +71,10 @@ def tag_linearly(arguments: dict[str, Any]) -> Record:
     return _record_outcomes(outcomes)
 
 
-def answer_untrained(model: str, arguments: dict[str, Any]) -> Record:
-    """Answer the first test rows with a base model, and with the prompt and decoding of a run."""
-    recipe = _plan_job(model, arguments)
-    return _answer_rows(recipe, held_out_tasks(recipe)[:UNTRAINED_ROWS], arguments["test"])
+def answer_untrained(model: str, arguments: dict[str, Any], overrides: Sequence[str] = ()) -> Record:
+    """Answer the test rows with a base model, and with the prompt and decoding of a run."""
+    recipe = _plan_job(model, arguments, overrides)
+    return _answer_rows(recipe, held_out_tasks(recipe), arguments["test"])
 
 
 def write_plain_sql(model: str, arguments: dict[str, Any]) -> Record:

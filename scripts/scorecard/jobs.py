@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 from zlib import crc32
 
 from scripts.measure import ROOT
@@ -39,6 +39,23 @@ DATASETS = {  # by folder
 }
 
 
+class Alternative(NamedTuple):
+    """A method that a user could choose instead, and the function that scores it on a job's files."""
+
+    title: str
+    score: Callable[[dict[str, Any]], Record]
+
+
+RIDGE_HEAD = Alternative("ridge head on MiniLM", classify_linearly)
+LINEAR_TAGGER = Alternative("linear tagger", tag_linearly)
+UNTRAINED = Alternative("untrained Granite-350M", partial(answer_untrained, GRANITE))
+PLAIN_GRANITE = Alternative("untrained Granite-350M, one plain query", partial(write_plain_sql, GRANITE))
+INSTRUCTED_GRANITE = Alternative(
+    "untrained Granite-350M, told to search first",
+    partial(answer_untrained, GRANITE, overrides=(f"tasks.system={APPS_PROMPT}",)),
+)
+
+
 @dataclass(frozen=True)
 class Job:
     """A task, the function that writes its files and returns the arguments of `sf.train`, and its controls."""
@@ -48,8 +65,8 @@ class Job:
     prepare: Callable[[Path, Path], dict[str, Any]]
     arms: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     options: tuple[str, ...] = ()  # that define the job
-    alternative: tuple[str, Callable[[dict[str, Any]], Record]] = ("ridge head on MiniLM", classify_linearly)
-    is_by_tool: bool = False  # scores are means over tools, and the start is the alternative
+    alternative: Alternative | None = RIDGE_HEAD  # without one, the start is the alternative
+    is_by_tool: bool = False  # scores are means over tools
 
     @property
     def is_default(self) -> bool:
@@ -139,8 +156,6 @@ def _write_questions(rows: list[dict[str, str]], file: Path) -> Path:
     return write_rows(sorted(rows, key=lambda row: crc32(row["question"].strip().encode())), file)
 
 
-UNTRAINED = "untrained 1.7B model", partial(answer_untrained, LARGER)
-PLAIN_GRANITE = "untrained Granite-350M, one plain query", partial(write_plain_sql, GRANITE)
 RELEASED_SQL = ("tasks.rows.linking=auto", "tasks.rows.grammar=composed", "learner.prompts=2")
 ALONE = (
     "agents=2",
@@ -155,15 +170,7 @@ JOINING = {  # the pooled learner takes the steps of all four agents
     POOLED: ("agents=1", "tasks.validation=0", "learner.steps=12"),
 }
 JOBS = {
-    "snips": Job(
-        "Seven labels",
-        "snips",
-        prepare_snips,
-        {
-            "FedAvg in bfloat16": ("strategy=fedavg", "strategy.dtype=bfloat16"),
-            "GRPO beside the targets": ("learner.prompts=2", "learner.optimizer=whitened"),
-        },
-    ),
+    "snips": Job("Seven labels", "snips", prepare_snips),
     "snips-granite": Job("Seven labels, Granite-350M", "snips", partial(prepare_granite, prepare_snips)),
     "banking77": Job(
         "77 labels",
@@ -201,21 +208,21 @@ JOBS = {
         "slurp",
         partial(prepare_converted, "slurp"),
         JOINING | {SINGLE: (*JOINING[SINGLE], "learner.learning_rate=0.0007")},  # see docs/methods.md
-        alternative=("linear tagger", tag_linearly),
+        alternative=LINEAR_TAGGER,
     ),
     "reading": Job("Facts, by a reward", "xquad-en", prepare_reading, alternative=UNTRAINED),
     "reading-granite": Job(
         "Facts, by a reward, Granite-350M",
         "xquad-en",
         partial(prepare_granite, prepare_reading),
-        alternative=UNTRAINED,
+        alternative=None,
     ),
     "gsm8k-granite": Job(
         "Word problems, by a reward, Granite-350M",
         "gsm8k",
         partial(prepare_granite, prepare_gsm8k),
         {"only the format is rewarded": FORMAT_ONLY},
-        alternative=UNTRAINED,
+        alternative=None,
     ),
     "wikisql": Job("Questions about one table", "wikisql", prepare_wikisql, alternative=PLAIN_GRANITE),
     "spider": Job(
@@ -231,20 +238,19 @@ JOBS = {
         partial(prepare_granite, prepare_spider),
         alternative=PLAIN_GRANITE,
     ),
-    "defog": Job("Analytical questions, five agents", "defog", prepare_defog, alternative=PLAIN_GRANITE),
     "defog-granite": Job(
         "Analytical questions, five agents of Granite-350M",
         "defog",
         partial(prepare_granite, prepare_defog),
         alternative=PLAIN_GRANITE,
     ),
-    "wikisql-0.4": Job("One table, release 0.4", "wikisql", prepare_wikisql, {}, RELEASED_SQL, UNTRAINED),
+    "wikisql-0.4": Job("One table, release 0.4", "wikisql", prepare_wikisql, {}, RELEASED_SQL, None),
     "assistant": Job(
         "Requests that need two tools",
         "snips",
         prepare_assistant,
         {"isolated": ("strategy=isolated",), "local reward": ("reward=local",)},
-        alternative=UNTRAINED,
+        alternative=INSTRUCTED_GRANITE,
     ),
     "home": Job(
         "Twelve tools, no tasks",
@@ -252,6 +258,7 @@ JOBS = {
         partial(prepare_granite, prepare_home),
         CONTROLS,
         (f"tasks.system={HOME_PROMPT}",),
+        alternative=None,
         is_by_tool=True,
     ),
     "apps": Job(
@@ -259,26 +266,15 @@ JOBS = {
         "snips",
         partial(prepare_granite, prepare_apps),
         options=(f"tasks.system={APPS_PROMPT}",),
+        alternative=None,
         is_by_tool=True,
     ),
-    "private": Job(
-        "Seven labels at ε = 8",
-        "snips",
-        prepare_snips,
-        {
-            "epsilon 3": ("privacy.epsilon=3",),
-            "skewed labels": ("tasks.rows.partition=dirichlet",),
-            "isolated": ("strategy=isolated",),
-            "plain start": ("privacy.whiten=0", "privacy.warm_start=0"),
-        },
-        ("privacy.epsilon=8",),
-    ),
+    "private": Job("Seven labels at ε = 8", "snips", prepare_snips, options=("privacy.epsilon=8",)),
     "private-grpo": Job(
         "Seven labels by GRPO at ε = 8",
         "snips",
         prepare_snips,
-        {},
-        ("privacy.epsilon=8", "learner.supervised=0"),
+        options=("privacy.epsilon=8", "learner.supervised=0"),
     ),
     "cohorts": Job(
         "Seven labels by GRPO, two agents with a 1.7B peer",

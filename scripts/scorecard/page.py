@@ -39,7 +39,6 @@ The difference, in points, is to the start, or for a control or an alternative t
 Times include start-up and evaluation: "25 CPU" is CPU minutes, and "25 on 1" elapsed minutes on one core.
 "AMX" marks runs with [bfloat16 products](hardware.md#mixed-precision-on-a-cpu) on a 2.6 GHz Xeon, whose times do not
 compare with the others.
-The 1.7B model runs in bfloat16 on CPUs with AMX, and otherwise in float32.
 
 | Job | Rows | Before | After | Difference | Seed: minutes | MB sent per agent | Commit |
 |---|---|---|---|---|---|---|---|
@@ -76,17 +75,14 @@ def compute_interval(runs: list[Record], clusters: list[int]) -> tuple[float, fl
 def render_row(label: str, runs: list[Record], defaults: list[Record]) -> str:
     """Return the table's line for the runs of one arm."""
     arm, rows, mean = runs[0]["arm"], len(runs[0]["after"][0]), average_scores(runs, "after")
-    clusters = defaults[0].get("clusters", [])[:rows]
+    clusters = defaults[0].get("clusters", [])
     after = "{:.3f} ({:.2f} to {:.2f})".format(mean, *compute_interval(runs, clusters))
     scores, others = (
         read_scores(runs, "after"),
         read_scores(defaults, "before" if arm == DEFAULTS else "after"),
     )
-    if arm == ALTERNATIVE:  # it has no seed, and may cover only the first rows
-        others = {seed: values[:rows] for seed, values in others.items()}
+    if arm == ALTERNATIVE:  # it has no seed
         difference = describe_difference(dict.fromkeys(others, scores[0]), others, clusters)
-        if rows < len(defaults[0]["after"][0]):
-            after += f"; the defaults on these rows {np.mean(list(others.values())):.3f}"
         return f"| {label} | {rows} | | {after} | {difference} | | | |"
     before = f"{average_scores(runs, 'before'):.3f}"
     difference = describe_difference(scores, others, clusters)
@@ -135,8 +131,9 @@ def render_page(records: list[Record]) -> str:
         labels = {
             DEFAULTS: f"**{job.title}** (`{'`, `'.join([name, *job.options])}`)",
             **{arm: f"control: {arm}" for arm in job.arms},
-            ALTERNATIVE: f"alternative: {job.alternative[0]}",
         }
+        if job.alternative:
+            labels[ALTERNATIVE] = f"alternative: {job.alternative.title}"
         defaults = select_runs(records, name, DEFAULTS)
         for arm, label in labels.items():
             if defaults and (runs := select_runs(records, name, arm)):
@@ -147,24 +144,15 @@ def render_page(records: list[Record]) -> str:
     return _PAGE.format(rows="\n".join(rows), tools=render_tools(records), datasets="\n".join(datasets))
 
 
-def select_first_rows(run: Record, count: int) -> Record:
-    """Return a record with only its first test rows."""
-    scores = {moment: [bits[:count] for bits in run[moment]] for moment in ("before", "after")}
-    return run | scores | {"clusters": run.get("clusters", [])[:count]}
-
-
 def draw_figure(records: list[Record]) -> Figure:
-    """Plot the score of each job on the defaults before and after training, and its alternative's, on the same rows."""
+    """Plot the score of each job on the defaults before and after training, and its alternative's."""
     names = [name for name, job in JOBS.items() if job.is_default and select_runs(records, name, DEFAULTS)]
     figure = Figure(figsize=(9, 1.1 + 0.33 * len(names)), layout="constrained")
     axes = figure.subplots()
     for index, name in enumerate(names):
         runs = select_runs(records, name, DEFAULTS)
-        if others := select_runs(records, name, ALTERNATIVE):
-            runs = [select_first_rows(run, len(others[0]["after"][0])) for run in runs]
         if JOBS[name].is_by_tool:
             before, after, interval = by_tool.summarize_runs(runs)
-            axes.text(1.02, index, "the untrained model", color="0.4", va="center", fontsize="small")
         else:
             before = average_scores(runs, "before")
             after = average_scores(runs, "after")
@@ -173,11 +161,14 @@ def draw_figure(records: list[Record]) -> Figure:
         axes.hlines(index, *interval, color="C0", linewidth=2.5)
         axes.plot(before, index, "o", color="0.6", label="before", clip_on=False)
         axes.plot(after, index, "o", color="C0", label="after, with 95% interval")
-        if others:
+        alternative = JOBS[name].alternative
+        if alternative is None:
+            axes.text(1.02, index, "the untrained model", color="0.4", va="center", fontsize="small")
+        elif others := select_runs(records, name, ALTERNATIVE):
             axes.plot(
                 average_scores(others, "after"), index, "x", color="C3", label="alternative", clip_on=False
             )
-            axes.text(1.02, index, JOBS[name].alternative[0], color="C3", va="center", fontsize="small")
+            axes.text(1.02, index, alternative.title, color="C3", va="center", fontsize="small")
     axes.set_yticks(range(len(names)), [JOBS[name].title for name in names])
     axes.set(xlim=(0, 1), ylim=(len(names) - 0.4, -0.6), xlabel="Share of test rows solved")
     axes.spines[["top", "right"]].set_visible(False)

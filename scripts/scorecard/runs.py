@@ -146,5 +146,7 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
 
 def run_alternative(name: str, data: Path, work: Path) -> Record:
     """Return the record of a job's alternative."""
-    results = JOBS[name].alternative[1](prepare_job(name, data, work))
+    alternative = JOBS[name].alternative
+    assert alternative is not None
+    results = alternative.score(prepare_job(name, data, work))
     return {"job": name, "arm": ALTERNATIVE, "seed": 0} | results

@@ -148,11 +148,11 @@ def test_a_control_is_compared_with_the_defaults():
         "bytes": 2e6,
         "before": ["0000"],
     }
-    arms = {"defaults": ["1110"], "isolated": ["1000", "0100"], "alternative": ["10"]}
+    arms = {"defaults": ["1110"], "isolated": ["1000", "0100"], "alternative": ["1010"]}
     records = [run | {"arm": arm, "after": after} for arm, after in arms.items()]
     page = render_page(records)
-    assert "| 2 | | 0.500 (0.09 to 0.91); the defaults on these rows 1.000 | -50.0" in page
-    assert [line.get_xdata()[0] for line in draw_figure(records).axes[0].lines] == [0, 1, 0.5]
+    assert "| 4 | | 0.500 (0.15 to 0.85) | -25.0" in page
+    assert [line.get_xdata()[0] for line in draw_figure(records).axes[0].lines] == [0, 0.75, 0.5]
     assert (
         "| 4 | 0.000 | 0.750 (0.30 to 0.95) | +75.0 ± 49.0" in page
         and "| 0.250 (0.05 to 0.70) | -50.0" in page
