@@ -86,6 +86,19 @@ def test_drafts_hide_ids_and_include_requests_without_a_call(trials, survey):
         assert (draft.kind, draft.chain.calls, bool(draft.reply)) == (kind, [], True)
 
 
+def test_some_chains_end_at_a_failed_search(trials, survey):
+    drafter = Drafter(trials, survey.origins, list(trials.signatures), random.Random(0))
+    failed = [one for one in (drafter.draw("lend") for _ in range(100)) if one.reply]
+    assert 5 < len(failed) < 30
+    for draft in failed:
+        title, days = draft.details
+        assert title.value in ("Attic", "East Wing")
+        assert days.name == "days"
+        assert draft.chain.calls == [{"name": "find_book", "arguments": {"title": title.value}}]
+        assert not draft.chain.has_succeeded
+        assert not find_fault(draft.format_plainly(), draft, drafter.signatures)
+
+
 @pytest.mark.parametrize("code", [ORDERS, ORDERS.replace("return RECORDS", "return list(STATES)") + AS_TEXT])
 def test_a_chain_uses_only_records_in_the_state_that_its_tool_describes(tmp_path, code):
     (tmp_path / "orders.py").write_text(code)
@@ -93,8 +106,8 @@ def test_a_chain_uses_only_records_in_the_state_that_its_tool_describes(tmp_path
     drafter = Drafter(trials, survey_tools(trials).origins, list(trials.signatures), random.Random(0))
     used = {}
     for tool in ("cancel_order", "track_order", "finish_order"):
-        drafts = [drafter.draw(tool) for _ in range(30)]
-        used[tool] = {one.chain.calls[-1]["arguments"]["order_id"] for one in drafts if one.tool == tool}
+        calls = [drafter.draw(tool).chain.calls[-1] for _ in range(30)]
+        used[tool] = {one["arguments"]["order_id"] for one in calls if one["name"] == tool}
     assert used == {"cancel_order": {70, 72}, "track_order": {70, 71, 72}, "finish_order": {70, 71, 72, 73}}
 
 

@@ -1,6 +1,7 @@
 """Training on tools alone."""
 
 import json
+import random
 import sys
 from collections import Counter
 from functools import partial
@@ -31,6 +32,7 @@ from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.serving.local_network import LocalNetwork
 from symphony_fl.sources.tools.drafts import Draft
 from symphony_fl.sources.tools.proposer import TRAINED_GROUPS, Proposal, compute_rewards
+from symphony_fl.sources.tools.results import is_failure
 from symphony_fl.sources.tools.survey import survey_tools
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.training.plan import TrainRequest
@@ -195,6 +197,20 @@ def test_the_penalty_on_replies_needs_targets(model, tmp_path):
     options = "learner.supervised=0", "selfplay.reply_kl=2"
     with pytest.raises(RecipeError, match="reply_kl: has no effect"):
         plan_episodes(model, [], *options, tools=save_schemas(tmp_path, RING))
+
+
+def test_an_action_after_a_failed_search_is_wrong(model, tmp_path):
+    recipe = plan_episodes(model, [], *SMALL, "agents=1", tools=[LIBRARY])
+    policy = build_learner(recipe, tmp_path).gradient.policy
+    skill = get_skill(recipe.tasks.skills[0])
+    drafter = skill.build_drafter(policy, skill.tool_names, random.Random(0))
+    draft = next(one for one in map(drafter.draw, ["lend"] * 100) if one.reply)
+    tasks = [skill.build_task("Lend it.", draft, list(drafter.signatures.values()), has_reply=False)] * 2
+    search = call("find_book", **draft.chain.calls[0]["arguments"])
+    scripts = [[search, Turn("It is missing.")], [search, call("lend", book_id=12345, days=2)]]
+    texts = play_scripts(recipe, tasks, scripts).texts
+    assert is_failure(texts[1].rpartition("result: ")[2])
+    assert skill.score(tasks, texts)[1] == [1, 0]
 
 
 def test_an_episode_stops_once_it_can_be_judged(model, tmp_path):

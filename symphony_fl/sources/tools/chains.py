@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from symphony_fl.sources.tools.results import Field, is_failure, list_fields
 from symphony_fl.sources.tools.states import read_states
 from symphony_fl.sources.tools.trials import Trials
-from symphony_fl.sources.tools.values import Detail, draw_value, list_details, list_properties
+from symphony_fl.sources.tools.values import Detail, draw_value, is_free_text, list_details, list_properties
 
 Parameter = tuple[str, str]
 """The names of a tool and of one of its parameters."""
@@ -71,6 +71,22 @@ def draw_chain(
     chain = Chain()
     _add_call(chain, trials, origins, tool, rng, given)
     return chain
+
+
+def fail_search(trials: Trials, chain: Chain, text: str) -> Chain | None:
+    """Return a chain that ends at its first call, which searches for `text` in vain; None if it has no such search."""
+    tool = chain.calls[0]["name"]
+    arguments = chain.calls[0]["arguments"]
+    schemas = list_properties(trials.signatures[tool]["parameters"])
+    searched = next((name for name in arguments if is_free_text(schemas[name])), None)
+    if searched is None or tool not in trials.readers:
+        return None
+    failed = draw_chain(trials, {}, tool, random.Random(0), arguments | {searched: text})
+    if failed.has_succeeded:
+        return None
+    replaced = Detail(searched, arguments[searched])
+    failed.details = [Detail(searched, text) if one == replaced else one for one in chain.details]
+    return failed
 
 
 def _add_call(

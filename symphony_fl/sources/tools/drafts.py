@@ -1,4 +1,4 @@
-"""The subjects of requests: a chain of calls, a call that lacks a value, or an action that no tool serves."""
+"""The subjects of requests: a chain of calls, a failed search, a call that lacks a value, or an unserved action."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from symphony_fl.learning.environments.tools import Signature, ToolkitError, build_validator
-from symphony_fl.sources.tools.chains import Chain, Link, Origins, draw_chain
+from symphony_fl.sources.tools.chains import PLACEHOLDERS, Chain, Link, Origins, draw_chain, fail_search
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.sources.tools.values import Detail
 from symphony_fl.sources.tools.words import (
@@ -29,6 +29,7 @@ REPLY_DETAILS = 2
 MAX_ACTION_CHARACTERS = 160
 _P_NAME = 0.3  # that the tool's name describes the action
 _P_CONTINUE = 0.75  # that a search for an id is followed by its use, since users rarely want the id
+_P_NOT_FOUND = 0.15  # that the search of a chain fails; without such tasks, a model then invents an id
 _P_SYNONYM = 0.5
 # Model-written. An action is used only if it shares no noun with the tools.
 _ERRANDS = (
@@ -50,7 +51,7 @@ class Draft:
     ----------
     kind : a tool's name, `UNSERVED` or `INCOMPLETE`.
     tool, action : the tool that is asked for, if any, and a sentence about it.
-    chain : the right calls; `reply`: the right answer without any.
+    chain : the right calls; `reply`: the answer after them, if the action must not be taken.
     forbidden : values that the request must not state.
     """
 
@@ -97,7 +98,10 @@ class Drafter:
         others = self._rng.sample(list(self.signatures), len(self.signatures))
         special = {UNSERVED: self._draw_unserved, INCOMPLETE: self._draw_incomplete}
         for name in [kind, *others]:
-            if draft := special[name]() if name in special else self._draw_call(name):
+            draft = special[name]() if name in special else self._draw_call(name)
+            if draft and draft.chain.references and self._rng.random() < _P_NOT_FOUND:
+                return self._draw_not_found(draft) or draft
+            if draft:
                 return draft
         raise ToolkitError(
             f"--tools: no sampled call fits {', '.join(others):.200}; add `examples` to the schemas"
@@ -128,6 +132,19 @@ class Drafter:
             forbidden=[value for values in lists for value in values],
             only_reads=tool in self._trials.readers,
         )
+
+    def _draw_not_found(self, draft: Draft) -> Draft | None:
+        """Return the draft with a text that its search does not find. Other tools' values make it plausible."""
+        others = self.signatures.keys() - {call["name"] for call in draft.chain.calls}
+        lists = [
+            one for (tool, _), one in self._origins.items() if tool in others and not isinstance(one, Link)
+        ]
+        texts = [text for values in lists for text in values] or list(PLACEHOLDERS)
+        for text in self._rng.choices(texts, k=ATTEMPTS):
+            if chain := fail_search(self._trials, draft.chain, text):
+                reply = f"I'm sorry, but I couldn't find {text}."
+                return replace(draft, details=chain.details, chain=chain, reply=reply)
+        return None
 
     def _draw_incomplete(self) -> Draft | None:
         for tool in self._rng.choices(list(self.signatures), k=ATTEMPTS):

@@ -35,8 +35,18 @@ class Judge:
     trials: Trials
     load_survey: Callable[[], Survey]
 
-    def accepts(self, transcript: str, wanted: Sequence[Call], references: Sequence[Reference] = ()) -> bool:
-        """Return whether an episode does all that is wanted, and nothing else."""
+    def accepts(
+        self,
+        transcript: str,
+        wanted: Sequence[Call],
+        references: Sequence[Reference] = (),
+        *,
+        must_stop: bool = False,
+    ) -> bool:
+        """Return whether an episode does all that is wanted, and nothing else.
+
+        With `must_stop`, a further action is wrong even if it fails.
+        """
         steps = self._read_steps(transcript)
         if not wanted:
             return not steps and any(role == "reply" and text for role, text in parse_transcript(transcript))
@@ -51,9 +61,9 @@ class Judge:
                 return False
             steps.remove(step)
             matched.append(step)
-        return all(
-            is_failure(one.result or "") or one.call["name"] in self.load_survey().lookups for one in steps
-        )
+        if not must_stop:
+            steps = [one for one in steps if not is_failure(one.result or "")]
+        return all(one.call["name"] in self.load_survey().lookups for one in steps)
 
     def _read_steps(self, transcript: str) -> list[Step]:
         steps: list[Step] = []

@@ -109,7 +109,7 @@ class RequestProposer:
             proposal.task = skill.build_task(text, proposal.draft, offered, has_reply=rng.random() < _P_REPLY)
             tasks.append(proposal.task)
         for one in proposals:
-            answer = "\n".join(map(format_call, one.draft.chain.calls)) or one.draft.reply
+            answer = "\n".join([*map(format_call, one.draft.chain.calls), one.draft.reply]).strip()
             meter.record_verdict(one.text, answer, one.fault)
         meter.add("proposals/written", sum(one.task is not None for one in proposals), len(tasks))
         rng.shuffle(tasks)

@@ -155,7 +155,7 @@ class ToolSkill(EnvironmentSkill):
     def build_task(
         self, request: str, draft: Draft, offered: Sequence[Signature], *, has_reply: bool
     ) -> Task:
-        """Return the task of a written request. Without `has_reply`, its episodes end after the calls."""
+        """Return the task of a written request. Without `has_reply`, its episodes end once they can be judged."""
         chain = draft.chain
         turns: list[dict[str, Any]] = []
         for call, result in zip(chain.calls, chain.results, strict=True):
@@ -163,12 +163,15 @@ class ToolSkill(EnvironmentSkill):
             turns.append(
                 {"role": "tool", "content": result[: TOKEN_CHARACTERS * self.limits.observation_tokens]}
             )
-        if not turns or has_reply:
+        if draft.reply or has_reply:
             turns.append({"role": "assistant", "content": draft.format_reply(), "is_open": True})
         else:
             turns.pop()
         answer = format_calls(chain.calls) or draft.reply
-        last_turn = 0 if has_reply and chain.calls else max(1, len(chain.calls))
+        if draft.reply:
+            last_turn = len(chain.calls) + 1
+        else:
+            last_turn = 0 if has_reply else len(chain.calls)
         columns = {DEMONSTRATION: {"turns": turns}}
         example = WrittenRequest(
             1, request, (), (answer,), columns, draft=draft, offered=offered, last_turn=last_turn
@@ -197,9 +200,12 @@ class ToolSkill(EnvironmentSkill):
         )
 
     def verify(self, task: Task, completion: str) -> float:
-        references = task.example.draft.chain.references if isinstance(task.example, WrittenRequest) else ()
         judge = Judge(self.open_trials(), self.load_survey)
-        return float(judge.accepts(completion, find_calls(task.answer) or [], references))
+        wanted = find_calls(task.answer) or []
+        if not isinstance(task.example, WrittenRequest):
+            return float(judge.accepts(completion, wanted))
+        draft = task.example.draft
+        return float(judge.accepts(completion, wanted, draft.chain.references, must_stop=bool(draft.reply)))
 
     def break_down(self, task: Task, completion: str, score: float) -> dict[str, float]:
         if isinstance(task.example, WrittenRequest):
