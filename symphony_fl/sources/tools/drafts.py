@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 import re
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -120,26 +120,28 @@ class Drafter:
         if chain is None:
             return None
         called = {call["name"] for call in chain.calls}
-        lists = [
-            one for (name, _), one in self._origins.items() if name in called and not isinstance(one, Link)
-        ]
         return Draft(
             tool,
             tool,
             self._describe_action(tool, chain.details),
             chain.details,
             chain,
-            forbidden=[value for values in lists for value in values],
+            forbidden=self._list_values(called),
             only_reads=tool in self._trials.readers,
         )
+
+    def _list_values(self, tools: Container[str]) -> list[Any]:
+        """Return the known values of the tools' text parameters."""
+        texts: list[Any] = []
+        for (tool, _), origin in self._origins.items():
+            if tool in tools and not isinstance(origin, Link):
+                texts += origin
+        return texts
 
     def _draw_not_found(self, draft: Draft) -> Draft | None:
         """Return the draft with a text that its search does not find. Other tools' values make it plausible."""
         others = self.signatures.keys() - {call["name"] for call in draft.chain.calls}
-        lists = [
-            one for (tool, _), one in self._origins.items() if tool in others and not isinstance(one, Link)
-        ]
-        texts = [text for values in lists for text in values] or list(PLACEHOLDERS)
+        texts = self._list_values(others) or list(PLACEHOLDERS)
         for text in self._rng.choices(texts, k=ATTEMPTS):
             if chain := fail_search(self._trials, draft.chain, text):
                 reply = f"I'm sorry, but I couldn't find {text}."
