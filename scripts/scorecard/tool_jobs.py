@@ -23,6 +23,7 @@ APPS_PROMPT = (
 )
 UNRELATED_ROWS = 40  # from each of two datasets
 LISTED_NAMES = 300  # per app
+_SPARSE = ("learner.optimizer=whitened", "exchange.selection=topk")
 CONTROLS = {
     "a program's wording": ("tasks.rows.writer=",),
     "frozen proposer": ("selfplay.weight=0",),
@@ -31,6 +32,18 @@ CONTROLS = {
     "local reward": ("reward=local",),
     "isolated": ("strategy=isolated",),
     POOLED: ("agents=1", "learner.steps=8"),
+    "1.2% of the signs": (*_SPARSE, "exchange.selection.density=0.012"),
+    "4 rounds of 6 steps, 4% of the signs": (
+        "rounds=4",
+        "learner.steps=6",
+        *_SPARSE,
+        "exchange.selection.density=0.04",
+    ),
+    "rank 1 on 7 layers": (
+        "adapter.rank=1",
+        "adapter.alpha=6",  # keeps the norm of a step's change
+        "adapter.layers=7",
+    ),
 }
 _CHAINS = {  # by app: the search, its parameter, and the action
     "music": ("find_artist", "name", "play"),
