@@ -242,6 +242,42 @@ def test_varied_requests_stay_faithful(trials):
     assert all(text.endswith("my chairs by 3") for text in vary("increase my chairs by 3", CHAIRS))
 
 
+def describe_tool(name):
+    return {"name": name, "description": "", "parameters": {"properties": {"days": {}}}}
+
+
+@pytest.mark.parametrize(
+    ("tool", "text", "fault"),
+    [
+        ("shorten_trip", "shorten my trip by 3 days", ""),
+        ("shorten_trip", "shorten my 3 day trip", "ambiguous"),
+        ("extend_trip", "extend our long 3-day trip", "ambiguous"),
+        ("add_trip", "add a 3 day trip", ""),
+    ],
+)
+def test_the_size_of_an_object_is_not_the_amount_of_a_change(tool, text, fault):
+    draft = Draft(tool, tool, tool.replace("_", " "), [Detail("days", 3)])
+    assert find_fault(text, draft, {tool: describe_tool(tool)}) == fault
+
+
+@pytest.mark.parametrize(
+    ("tools", "text", "wanted", "unwanted"),
+    [
+        ("create_trip extend_trip", "create a 3 day trip", {"3 day trip", "make a 3 day trip"}, set()),
+        ("create_trip cancel_trip", "create a 3 day trip", set(), {"3 day trip", "make a 3 day trip"}),
+        ("start_trip", "start the trip for 3 days", set(), {"trip for 3 days", "make the trip for 3 days"}),
+        ("set_delay", "set delay to 3", {"turn delay down to 3", "set delay up to 3"}, set()),
+        ("set_delay", "raise delay to 3", set(), {"raise delay down to 3"}),
+    ],
+)
+def test_a_varied_request_may_lose_its_verb_or_gain_a_direction(tools, text, wanted, unwanted):
+    signatures = {name: describe_tool(name) for name in tools.split()}
+    tool = next(iter(signatures))
+    draft = Draft(tool, tool, tool.replace("_", " "), [Detail("days", 3)])
+    varied = {vary_words(text, draft, signatures, signatures, random.Random(seed)) for seed in range(1000)}
+    assert varied & (wanted | unwanted) == wanted
+
+
 def test_a_decoy_borrows_the_parameters_of_the_most_similar_tool(trials):
     own = [trials.signatures[name] for name in ("add_chairs", "lend")]
     offered = {tool["name"]: tool for tool in add_decoys(own, trials.signatures, random.Random(0))}

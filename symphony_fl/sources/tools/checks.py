@@ -24,6 +24,7 @@ from symphony_fl.sources.tools.words import (
 MAX_UNKNOWN_WORDS = 3  # that neither the tool nor the details explain
 _CODE = re.compile(r"[=_{}()<>\[\]|]|\b(action|details):", re.IGNORECASE)
 _NEUTRAL = find_concepts("off up more now new current another called named be will")
+_ATTRIBUTE = re.compile(r"\b(?:an?|the|my) \d|\d-[a-z]")  # as in "my 5 page report"
 _VAGUE = frozenset(("get", "set"))
 
 
@@ -126,23 +127,25 @@ def _find_direction(choice: object) -> set[str]:
 
 
 def _confuses_amount(request: str, draft: Draft) -> bool:
-    """Return whether a request says "to 5" for a change by 5, or the reverse."""
+    """Return whether a request states a change by 5 as a level or as its object's size, or a level as a change."""
     changes = _find_direction(draft.tool) or any(
         _find_direction(one.value) for one in draft.details if one.choices
     )
     if changes or "by" in split_words(draft.action):
-        return bool(re.search(r"\bto \d", request))
-    return _sets_value(draft) and bool(re.search(r"\bby \d", request))
+        may_create = split_name(draft.tool)[:1] == ["add"]  # "add a 2 hour meeting"
+        return bool(re.search(r"\bto \d", request) or (_ATTRIBUTE.search(request) and not may_create))
+    return sets_value(draft) and bool(re.search(r"\bby \d", request))
 
 
-def _sets_value(draft: Draft) -> bool:
+def sets_value(draft: Draft) -> bool:
+    """Return whether a draft's tool replaces a value."""
     return split_name(draft.tool)[:1] == ["set"]
 
 
 def _has_telling_value(draft: Draft) -> bool:
     """Return whether a text implies the property that it sets, as "French" does for `set_language`."""
     subject = split_name(draft.tool)[-1:]
-    return _sets_value(draft) and any(
+    return sets_value(draft) and any(
         isinstance(one.value, str) and [one.name] == subject for one in draft.details
     )
 
@@ -158,7 +161,7 @@ def _singles_out_tool(request: str, draft: Draft, signatures: Mapping[str, Signa
     has_choice = any(one.choices for one in draft.details)
     if not (stated & own) - _VAGUE and not _has_telling_value(draft):
         return False
-    if _sets_value(draft) and re.search(r"\bto \d", request):  # "lower it to 5" names a level
+    if sets_value(draft) and re.search(r"\bto \d", request):  # "lower it to 5" names a level
         stated -= RELATIVE
     if not has_choice and stated & RELATIVE != find_concepts(draft.tool, draft.action) & RELATIVE:
         return False

@@ -53,6 +53,7 @@ class Draft:
     tool, action : the tool that is asked for, if any, and a sentence about it.
     chain : the right calls; `reply`: the answer after them, if the action must not be taken.
     forbidden : values that the request must not state.
+    required : the names of the calls' required parameters.
     """
 
     kind: str
@@ -63,6 +64,7 @@ class Draft:
     reply: str = ""
     forbidden: Sequence[Any] = ()
     only_reads: bool = False
+    required: Container[str] = ()
 
     def format_plainly(self) -> str:
         """Return a program's wording."""
@@ -120,6 +122,7 @@ class Drafter:
         if chain is None:
             return None
         called = {call["name"] for call in chain.calls}
+        schemas = [self.signatures[name]["parameters"] for name in called]
         return Draft(
             tool,
             tool,
@@ -128,6 +131,7 @@ class Drafter:
             chain,
             forbidden=self._list_values(called),
             only_reads=tool in self._trials.readers,
+            required=frozenset(name for schema in schemas for name in schema.get("required", ())),
         )
 
     def _list_values(self, tools: Container[str]) -> list[Any]:
@@ -152,11 +156,9 @@ class Drafter:
         for tool in self._rng.choices(list(self.signatures), k=ATTEMPTS):
             if not (draft := self._draw_call(tool)):
                 continue
-            schemas = [self.signatures[call["name"]]["parameters"] for call in draft.chain.calls]
-            required = {name for schema in schemas for name in schema.get("required", ())}
             # The wording of an action often implies a choice or a truth value.
             free = [one for one in draft.details if not (one.choices or isinstance(one.value, bool))]
-            if names := [one.name for one in free if one.name in required]:
+            if names := [one.name for one in free if one.name in draft.required]:
                 name = self._rng.choice(names)
                 details = [one for one in draft.details if one.name != name]
                 reply = f"Could you tell me the {' '.join(split_name(name))}?"

@@ -9,9 +9,10 @@ import random
 from collections.abc import Callable, Iterable, Mapping
 
 from symphony_fl.learning.environments.tools import Signature
-from symphony_fl.sources.tools.checks import find_fault
+from symphony_fl.sources.tools.checks import find_fault, sets_value
 from symphony_fl.sources.tools.drafts import Draft
 from symphony_fl.sources.tools.words import (
+    DIRECTIONS,
     FILLERS,
     READING,
     RELATIVE,
@@ -26,11 +27,15 @@ Check = Callable[[list[str]], bool]
 _P_OTHER_VERB = 0.35
 _P_SHORTEN = 0.6
 _P_TERSE = 0.3  # that a shortened request also loses a given word of the tool's name
+_P_NO_VERB = 0.3  # of requests to create something
+_P_DIRECTION = 0.25  # of requests to set a level
 _P_LOWER_CASE = 0.5
 _P_SENTENCE = 0.5  # of the others
 _MISLEADING_WEIGHT = 6  # of a verb in another tool's name
 _LEVEL_VERBS = ("raise", "lower", "increase", "decrease")  # as in "lower it to 5"
-_ARTICLES = frozenset(("a", "an", "the"))
+_CREATION_VERBS = ("set", "make")  # as in "make a list"
+_INDEFINITE = frozenset(("a", "an"))
+_ARTICLES = _INDEFINITE | {"the"}
 _JOINTS = frozenset(("and", "or", "of", "in"))  # which need their neighbours
 
 
@@ -49,9 +54,13 @@ def vary_words(
         return not find_fault(" ".join(words), draft, signatures)
 
     words = request.split()
+    if _creates(words) and rng.random() < _P_NO_VERB and is_faithful(words[2:]):
+        words = words[2:]
     if rng.random() < _P_OTHER_VERB:
         misleading = {word for name in offered for word in split_name(name)} - set(split_name(draft.tool))
         words = _replace_verb(words, misleading, is_faithful, rng)
+    if sets_value(draft) and rng.random() < _P_DIRECTION:
+        words = _insert_direction(words, draft, is_faithful, rng)
     if rng.random() < _P_SHORTEN:
         spare = set(split_words(draft.action)[1:]) - FILLERS - set(split_name(draft.tool))
         required = signatures[draft.tool]["parameters"].get("required", ())
@@ -81,10 +90,30 @@ def _replace_verb(
         has_number = any(map(str.isdecimal, "".join(words)))
         if verbs[0] == "set" and has_number and not find_concepts(*words) & RELATIVE:
             verbs += _LEVEL_VERBS
+        if _creates(words[index:]):
+            verbs += _CREATION_VERBS
         edits = {verb: [*words[:index], verb, *words[index + 1 :]] for verb in verbs}
         if valid := [verb for verb, edit in edits.items() if is_faithful(edit)]:
             weights = [_MISLEADING_WEIGHT if verb in misleading else 1 for verb in valid]
             return edits[rng.choices(valid, weights)[0]]
+    return words
+
+
+def _creates(words: list[str]) -> bool:
+    """Return whether words begin like "create a"."""
+    verb, article = [*map(str.lower, words), "", ""][:2]
+    return "create" in list_synonyms(verb) and article in _INDEFINITE
+
+
+def _insert_direction(words: list[str], draft: Draft, is_faithful: Check, rng: random.Random) -> list[str]:
+    """Turn "to 5" into "up to 5" or "down to 5", which still name a level."""
+    if find_concepts(*words) & (RELATIVE | DIRECTIONS.keys()):
+        return words
+    levels = {str(one.value) for one in draft.details if type(one.value) in (int, float)}
+    for index, word in enumerate(words[:-1]):
+        if word == "to" and levels.intersection(split_words(words[index + 1])):
+            edit = [*words[:index], rng.choice(list(DIRECTIONS)), *words[index:]]
+            return edit if is_faithful(edit) else words
     return words
 
 

@@ -141,12 +141,16 @@ def write_values(
 
 
 def _choose_start(draft: Draft, rng: random.Random) -> str:
-    """Return a request's first words: none, a phrase, the action's verb, or a value."""
+    """Return a request's first words: none, a phrase, the action's verb, or a required value.
+
+    An optional value is not the object of the action, so a request that starts with it is mostly garbled.
+    """
     verb = draft.action.partition(" ")[0].lower()
     starts = ["", rng.choice(_LEADS), verb, verb]
-    if values := [one.value for one in draft.details if not isinstance(one.value, bool)]:
+    required = [one for one in draft.details if one.name in draft.required]
+    if values := [one.value for one in required if not isinstance(one.value, bool)]:
         starts.append(str(rng.choice(values)).lower())
-    if texts := [one.value for one in draft.details if isinstance(one.value, str) and not one.choices]:
+    if texts := [one.value for one in required if isinstance(one.value, str) and not one.choices]:
         starts.append(texts[0].lower())
     if draft.only_reads:
         starts += rng.sample(_QUESTIONS, 2)
