@@ -35,6 +35,8 @@ from symphony_fl.sources.tools.proposer import TRAINED_GROUPS, Proposal, compute
 from symphony_fl.sources.tools.results import is_failure
 from symphony_fl.sources.tools.survey import survey_tools
 from symphony_fl.sources.tools.trials import Trials
+from symphony_fl.sources.tools.values import Detail
+from symphony_fl.sources.tools.writing import write_requests
 from symphony_fl.training.plan import TrainRequest
 from symphony_fl.training.shared_task import plan_shared_task
 
@@ -136,6 +138,15 @@ def test_each_writer_fills_the_round_repeatably(model, tmp_path, options, is_wri
     assert "please ring that bell" not in requests
     assert bool(drafts) is is_trained
     assert propose(recipe, tmp_path)[0] == tasks
+
+
+def test_a_request_starts_with_a_value_only_if_it_is_required(model, tmp_path):
+    policy = recipe_policy(plan_episodes(model, [], tools=save_schemas(tmp_path, [RING])))
+    details = [Detail("place", "attic"), Detail("note", "late")]
+    draft = Draft("ring", "ring", "Ring the bell", details, required={"place"})
+    requests, _ = write_requests(policy, [draft] * 40, 1, 1.0, random.Random(0))
+    starts = {one.partition(" ")[0] for one in requests}
+    assert starts & {"attic", "late"} == {"attic"}
 
 
 def test_the_proposer_gains_by_faithful_varied_and_sometimes_solved_requests():
