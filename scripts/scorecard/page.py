@@ -37,8 +37,8 @@ The difference, in points, is to the start, or for a control or an alternative t
 ε begin after a supervised warm start on made-up rows. Linear models get all training rows, pooled and without privacy.
 
 Times include start-up and evaluation: "25 CPU" is CPU minutes, and "25 on 1" elapsed minutes on one core.
-"AMX" marks runs with [bfloat16 products](hardware.md#mixed-precision-on-a-cpu) on a 2.6 GHz Xeon, whose times do not
-compare with the others.
+"bf16" marks runs with [bfloat16 products](hardware.md#mixed-precision-on-a-cpu), which are about twice as fast.
+Processors differ as much, so times compare only roughly.
 
 | Job | Rows | Before | After | Difference | Seed: minutes | MB sent per agent | Commit |
 |---|---|---|---|---|---|---|---|

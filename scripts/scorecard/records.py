@@ -47,7 +47,7 @@ def describe_time(run: Record) -> str:
     else:
         time = f"{run['minutes']:.0f} on {run['cores']}"
     if run.get("autocast"):
-        time += " (AMX)"
+        time += " (bf16)"
     return f"{run['seed']}: {time}"
 
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from symphony_fl.config.options import Recipe
-from symphony_fl.learning.model.hardware import Accelerator, has_amx
+from symphony_fl.learning.model.hardware import Accelerator, has_fast_bfloat16
 from symphony_fl.learning.model.memory_budget import (
     PACKED_FROM,
     PLAIN_ROPE_TYPES,
@@ -46,7 +46,10 @@ def build_model_shape(metadata: ModelMetadata, recipe: Recipe) -> ModelShape:
 def uses_autocast(recipe: Recipe) -> bool:
     """Return whether `model.autocast` is set, and this CPU and the model support it."""
     model = recipe.model
-    if not (model.autocast and has_amx()) or (model.dtype, model.quantization) != ("float32", "none"):
+    if not (model.autocast and has_fast_bfloat16()) or (model.dtype, model.quantization) != (
+        "float32",
+        "none",
+    ):
         return False
     metadata = read_model_metadata(model.name, model.revision)
     if metadata is None or metadata.has_experts:

@@ -29,7 +29,7 @@ from symphony_fl.launch.processes import can_fork
 from symphony_fl.launch.progress import Progress
 from symphony_fl.launch.ray_cluster import read_cluster_address
 from symphony_fl.learning.model.free_memory import count_cores, read_free_memory
-from symphony_fl.learning.model.hardware import has_amx, is_cpu, probe_hardware
+from symphony_fl.learning.model.hardware import has_fast_bfloat16, is_cpu, probe_hardware
 from symphony_fl.learning.model.model_check import chosen_device
 
 _parallel_runs = 1
@@ -74,12 +74,14 @@ def report_resources(recipe: Recipe, resources: Resources, progress: Progress) -
         progress(f"warning: limits.memory = {limits.memory} exceeds the free memory per agent")
     if recipe.model.dtype == "bfloat16":
         for device in dict.fromkeys(resources.devices):
-            if not (has_amx() if is_cpu(device) else probe_hardware().select(device)[0].bfloat16):
+            if not (has_fast_bfloat16() if is_cpu(device) else probe_hardware().select(device)[0].bfloat16):
                 progress(
                     f"warning: {device} may emulate model.dtype=bfloat16, which is many times slower than float32"
                 )
     if recipe.model.autocast and not (uses_autocast(recipe) and is_cpu(get_local_device(recipe, resources))):
-        progress("note: model.autocast has no effect; it needs a float32 Llama or Granite on a CPU with AMX")
+        progress(
+            "note: model.autocast has no effect; it needs a float32 Llama or Granite on a CPU with fast bfloat16"
+        )
     progress(
         f"{describe_devices(recipe, resources)}; {resources.describe()} per agent, {resources.at_once} at once"
     )

@@ -14,20 +14,22 @@ from symphony_fl.build.preflight import measure_longest_sequence
 from symphony_fl.build.resources import count_concurrent_agents
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.free_memory import count_cores, read_free_memory
-from symphony_fl.learning.model.hardware import Accelerator, has_amx
+from symphony_fl.learning.model.hardware import Accelerator, has_fast_bfloat16
 from symphony_fl.training.facts import uses_own_loop
 from symphony_fl.training.scaling import count_parameters
 
-AMX_PARAMETERS = 1e9  # smaller models keep float32, which runs without the overhead of Transformers' modules
+BFLOAT16_PARAMETERS = (
+    1e9  # smaller models keep float32, which runs without the overhead of Transformers' modules
+)
 
 
 def choose_cpu_precision(recipe: Recipe, keys: set[str]) -> tuple[dict[str, str], list[str]]:
-    """Return bfloat16, with a note, for a large model on a CPU with AMX, unless the user set a precision."""
+    """Return bfloat16, with a note, for a large model on a CPU that is faster in it, unless the user set a precision."""
     is_chosen = "model.dtype" in keys or recipe.model.quantization != "none"
-    if is_chosen or not has_amx() or count_parameters(recipe) <= AMX_PARAMETERS:
+    if is_chosen or not has_fast_bfloat16() or count_parameters(recipe) <= BFLOAT16_PARAMETERS:
         return {}, []
     return {"dtype": "bfloat16"}, [
-        "this CPU has AMX, so the model runs in bfloat16; to use the run on other CPUs, set model.dtype=float32"
+        "this CPU is faster in bfloat16, so the model runs in it; to use the run on other CPUs, set model.dtype=float32"
     ]
 
 

@@ -247,6 +247,21 @@ def test_a_recipe_of_a_newer_gpu_warns_about_emulation(use_machine, accelerators
     assert "may emulate model.dtype=bfloat16" in lines[0]
 
 
+@pytest.mark.parametrize(
+    ("vendor", "flags", "is_fast"),
+    [
+        ("GenuineIntel", "avx512_bf16 amx_bf16", True),
+        ("GenuineIntel", "avx512_bf16", False),
+        ("AuthenticAMD", "avx512_bf16", True),
+        ("AuthenticAMD", "avx2", False),
+    ],
+)
+def test_fast_bfloat16_depends_on_the_vendor(use_machine, vendor, flags, is_fast):
+    use_machine([])
+    hardware.CPU_INFO.write_text(f"vendor_id : {vendor}\nflags : {flags}\n")
+    assert hardware.has_fast_bfloat16() == is_fast
+
+
 def test_a_large_model_runs_in_bfloat16_on_a_cpu_with_amx(use_machine, train):
     use_machine([])
     hardware.CPU_INFO.write_text("flags : avx2 avx512_bf16\n")
@@ -255,7 +270,11 @@ def test_a_large_model_runs_in_bfloat16_on_a_cpu_with_amx(use_machine, train):
     lines = []
     recipe = train("1.7B", report=lines.append)
     launcher.report_resources(recipe, plan_resources(recipe, in_process=False), lines.append)
-    assert recipe.model.dtype == "bfloat16" and "has AMX" in str(lines) and "may emulate" not in str(lines)
+    assert (
+        recipe.model.dtype == "bfloat16"
+        and "faster in bfloat16" in str(lines)
+        and "may emulate" not in str(lines)
+    )
     for other in (
         train("1.7B", "model.dtype=float32"),
         train("1.7B", "model.quantization=nf4"),

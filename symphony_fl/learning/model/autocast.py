@@ -1,7 +1,8 @@
 """Products with frozen float32 weights in bfloat16, for `model.autocast`.
 
-Intel's AMX multiplies bfloat16 several times as fast as float32. The adapter, the residual stream and the norms stay in
-float32. The weights keep their type and digest, so a CPU without AMX continues or serves the same run in float32.
+Intel's AMX and AMD's AVX-512 multiply bfloat16 several times as fast as float32. The adapter, the residual stream and
+the norms stay in float32. The weights keep their type and digest, so another CPU continues or serves the same run in
+float32.
 
 oneDNN's layout of a weight serves one direction, so the forward and the backward pass each cache a copy. oneDNN also
 keeps megabytes for each shape that it has seen, so inputs are padded to a few sizes.

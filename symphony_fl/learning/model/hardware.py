@@ -80,9 +80,19 @@ def is_cpu(device: str) -> bool:
 
 def has_amx() -> bool:
     """Return whether the CPU has Intel's matrix units for bfloat16."""
+    return b"amx_bf16" in _read_cpu_words()
+
+
+def has_fast_bfloat16() -> bool:
+    """Return whether the CPU multiplies bfloat16 much faster than float32. On Intel's, AVX-512 alone does not."""
+    return has_amx() or {b"AuthenticAMD", b"avx512_bf16"} <= _read_cpu_words()
+
+
+def _read_cpu_words() -> set[bytes]:
+    """Return the words of Linux's description of the CPU, which include its vendor and its flags."""
     with suppress(OSError):
-        return b"amx_bf16" in CPU_INFO.read_bytes().split()
-    return False
+        return set(CPU_INFO.read_bytes().split())
+    return set()
 
 
 def probe_hardware() -> Hardware:

@@ -77,7 +77,7 @@ class Jobs:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("symphony_fl.training.scaling.read_model_metadata", lambda *_: metadata)
             patch.setattr("symphony_fl.training.scaling.read_weight_scale", lambda *_: 0.19)
-            patch.setattr("symphony_fl.training.precision.has_amx", lambda: False)
+            patch.setattr("symphony_fl.training.precision.has_fast_bfloat16", lambda: False)
             if name == "private":
                 patch.setattr("symphony_fl.learning.privacy.counts.draw_noise", lambda epsilon: 0)
             return plan_training(request, report)
