@@ -347,7 +347,11 @@ class Agent(BaseAgent):
             learner.load_state(optimizer)
         start = self.exchange.start(self.state.adapter)
         marks = {name: array for name, array in self.state.arrays.items() if name == SPENT}
-        self.policy.set(origin := self._add_idle_gain(start, marks))
+        origin = self._add_idle_gain(start, marks)
+        # Training sees the whole change since the initial adapter. All else sees only the share that is kept.
+        kept = np.float32(getattr(self.recipe.learner, "interpolation", 1))
+        whole = origin if kept == 1 else self.initial + (origin - self.initial) / kept
+        self.policy.set(whole)
         with self.timed("learn"):
             report = learner.improve(round, steps)
         if f"skipped/{LogitsNotFinite.name}" in report.figures:
@@ -355,7 +359,8 @@ class Agent(BaseAgent):
         trained = self.policy.get()
         if not np.isfinite(trained).all():
             raise FloatingPointError("the trained adapter is not finite")
-        self.state.adapter = trained if scale == 1 else origin + np.float32(scale) * (trained - origin)
+        is_whole = scale == kept == 1
+        self.state.adapter = trained if is_whole else origin + np.float32(scale) * kept * (trained - whole)
         self.metrics |= self.trace.learnt(round, self.state.adapter - start)
         self.state.arrays |= marks | {f"optimizer/{name}": array for name, array in learner.state().items()}
         if is_private:

@@ -53,7 +53,7 @@ def check_grpo_options(recipe: Recipe) -> None:
         (proposes, ("kl_reference", "truncation_penalty", "objective"), "on self-play without tasks.rows"),
         (
             recipe.strategy.name == "centralized",
-            ("warmup", "kl_reference", "truncation_penalty", "objective"),
+            ("warmup", "kl_reference", "truncation_penalty", "objective", "interpolation"),
             "under strategy 'centralized'",
         ),
     ):

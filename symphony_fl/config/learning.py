@@ -21,7 +21,8 @@ class ModelOptions(Options):
     )
     dtype: Literal["float32", "bfloat16", "float16"] = option("float32", "type of the frozen weights")
     autocast: bool = option(
-        False, "multiply in bfloat16 where that is faster: for a float32 Llama or Granite on a CPU with AMX"
+        False,
+        "multiply in bfloat16 where that is faster: for a float32 Llama or Granite on a CPU with AMX, or an AMD one with AVX-512",
     )
     device: str = option("cpu", "torch device: cpu, cuda, cuda:1 or mps; auto: the GPUs if PyTorch finds any")
 
@@ -99,6 +100,12 @@ class GRPOOptions(LearnerOptions):
     )
     backtrack: bool = option(
         False, "undo a round's change that blows up the loss, and retry it at half the length"
+    )
+    interpolation: float = option(
+        1.0,
+        "share of the learned change that the adapter keeps (WiSE-FT); training continues from the whole change",
+        low=0.1,
+        high=1,
     )
     ratio: Literal["clipped", "truncated", "none"] = option(
         "clipped",

@@ -57,6 +57,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "supervise": "all",
         "objective": "reward",
         "explore": 0,
+        "interpolation": 1.0,
     },
     TRLOptions: {
         "config": {

@@ -7,11 +7,11 @@ import library_tools
 import pytest
 
 from symphony_fl.learning.environments.toolkit import load_toolkit
-from symphony_fl.learning.environments.tools import build_validator
+from symphony_fl.learning.environments.tools import build_signature, build_validator
 from symphony_fl.learning.prompts.short_calls import parse_calls
-from symphony_fl.sources.tools.chains import Link, Reference
+from symphony_fl.sources.tools.chains import Chain, Link, Reference
 from symphony_fl.sources.tools.checks import find_fault
-from symphony_fl.sources.tools.decoys import add_decoys
+from symphony_fl.sources.tools.decoys import draw_decoys, offer_tools, redirect_drafts
 from symphony_fl.sources.tools.drafts import INCOMPLETE, UNSERVED, Draft, Drafter
 from symphony_fl.sources.tools.judge import Judge
 from symphony_fl.sources.tools.results import list_fields
@@ -238,8 +238,9 @@ def test_varied_requests_stay_faithful(trials):
 
     doors = vary("set the attic door to shut", DOOR)
     assert {"change the attic door to shut", "set attic to shut"} <= doors
+    assert {"set my attic door to shut", "set the attic door to shut now"} <= doors
     assert not any(find_fault(text, DOOR, trials.signatures) for text in doors)
-    assert all(text.endswith("my chairs by 3") for text in vary("increase my chairs by 3", CHAIRS))
+    assert all("my chairs by 3" in text for text in vary("increase my chairs by 3", CHAIRS))
 
 
 def describe_tool(name):
@@ -266,7 +267,12 @@ def test_the_size_of_an_object_is_not_the_amount_of_a_change(tool, text, fault):
         ("create_trip extend_trip", "create a 3 day trip", {"3 day trip", "make a 3 day trip"}, set()),
         ("create_trip cancel_trip", "create a 3 day trip", set(), {"3 day trip", "make a 3 day trip"}),
         ("start_trip", "start the trip for 3 days", set(), {"trip for 3 days", "make the trip for 3 days"}),
-        ("set_delay", "set delay to 3", {"turn delay down to 3", "set delay up to 3"}, set()),
+        (
+            "set_delay",
+            "set delay to 3",
+            {"turn delay down to 3", "set delay up to 3", "lower delay to 3"},
+            set(),
+        ),
         ("set_delay", "raise delay to 3", set(), {"raise delay down to 3"}),
     ],
 )
@@ -279,7 +285,41 @@ def test_a_varied_request_may_lose_its_verb_or_gain_a_direction(tools, text, wan
 
 
 def test_a_decoy_borrows_the_parameters_of_the_most_similar_tool(trials):
-    own = [trials.signatures[name] for name in ("add_chairs", "lend")]
-    offered = {tool["name"]: tool for tool in add_decoys(own, trials.signatures, random.Random(0))}
+    own = {name: trials.signatures[name] for name in ("add_chairs", "lend")}
+    rng = random.Random(0)
+    offered = {tool["name"]: tool for tool in offer_tools(own, draw_decoys(own, trials.signatures, rng), rng)}
     assert offered.keys() == {"add_chairs", "lend", "remove_chairs"}
-    assert offered["remove_chairs"]["parameters"] == own[0]["parameters"]
+    assert offered["remove_chairs"]["parameters"] == own["add_chairs"]["parameters"]
+
+
+def build_tools(name, **properties):
+    schema = {"type": "object", "properties": properties, "required": list(properties)}
+    return {name: build_signature(name, "A tool.", schema)}
+
+
+@pytest.mark.parametrize(
+    ("twin", "properties", "name", "is_decoy"),
+    [
+        ("extend_loan", {"days": {"type": "integer"}}, "create_loan", True),
+        ("switch_heater", {"state": {"enum": ["on", "off"]}}, "switch_pump", True),
+        ("set_fee", {"euros": {"type": "integer"}}, "change_fee", False),  # no request tells them apart
+        ("set_fee", {"euros": {"type": "integer"}}, "get_fee", False),
+        ("set_fee", {"euros": {"type": "integer"}}, "set_title", False),  # a title has no euros
+        ("set_genre", {"genre": {"type": "string"}}, "set_title", False),
+    ],
+)
+def test_a_decoy_needs_a_name_that_fits_its_twins_values(twin, properties, name, is_decoy):
+    assert bool(draw_decoys(build_tools(twin, **properties), [name], random.Random(0))) == is_decoy
+
+
+def test_a_decoys_draft_has_the_twins_values_without_its_direction():
+    rng = random.Random(0)
+    tools = build_tools("change_fee", direction={"enum": ["up", "down"]}, euros={"type": "integer"})
+    details = [Detail("direction", "up", ("up", "down")), Detail("euros", 3)]
+    chain = Chain([{"name": "change_fee", "arguments": {"direction": "up", "euros": 3}}], ["Done"])
+    draft = Draft("change_fee", "change_fee", "Move the fee", details, chain)
+    (decoy,) = draw_decoys(tools, ["set_fee"], rng)
+    (redirected,) = redirect_drafts([draft, CHAIRS], [decoy], rng)
+    assert decoy.signature["parameters"]["required"] == ["euros"]
+    assert redirected.chain.calls == [{"name": "set_fee", "arguments": {"euros": 3}}]
+    assert (redirected.kind, redirected.details) == ("change_fee", [Detail("euros", 3)])

@@ -47,7 +47,7 @@ SMALL = ("tasks.held_out=3", "learner.prompts=2", "learner.samples=2", "learner.
 
 @pytest.fixture(scope="module")
 def model(tmp_path_factory):
-    return save_chat_model(tmp_path_factory.mktemp("model"), "smollm2", says=[" ring that bell"])
+    return save_chat_model(tmp_path_factory.mktemp("model"), "smollm2", says=[" ring your bell"])
 
 
 def save_schemas(folder, content):
@@ -81,15 +81,20 @@ def test_an_agent_sees_only_the_names_of_other_tools(model, tmp_path):
         {"name": f"{verb}_bell", "description": f"{verb} the bell now."}
         for verb in ("ring", "mute", "hang", "tune")
     ]
+    (test := tmp_path / "test.csv").write_text("request,tool\nChime!,ring_bell\n")
     recipe = plan_episodes(
-        model, [], *SMALL, "tasks.rows.writer=", agents=2, tools=save_schemas(tmp_path, tools)
+        model, [], "tasks.rows.writer=", agents=2, tools=save_schemas(tmp_path, tools), test=str(test)
     )
     own = build_row_skill(recipe, recipe.tasks.rows[0]).own_tools
     tasks, _ = propose(recipe, tmp_path)
     decoys = [tool for tool in tasks[0].example.offered if tool["name"] not in own]
     assert len(decoys) == 2
     assert "now" not in str(decoys)
-    assert {task.example.draft.tool for task in tasks} <= {*own, ""}
+    assert {task.example.draft.tool for task in tasks} == {*own, *(tool["name"] for tool in decoys), ""}
+    learner = build_learner(recipe, tmp_path)
+    for step in (0, 1):  # a decoy cannot be run, so it is only a target
+        sampled, _ = learner.compose_step(tasks[step::2], 1, step)
+        assert {task.example.draft.tool for task in sampled} <= {*own, ""}
 
 
 def test_a_first_round_covers_the_tools_evenly(model, tmp_path):
@@ -126,7 +131,7 @@ def test_the_shared_reward_moves_requests_to_a_weak_tool(model, tmp_path):
     ],
 )
 def test_each_writer_fills_the_round_repeatably(model, tmp_path, options, is_written, is_trained):
-    (test := tmp_path / "test.csv").write_text("request,tool\nPlease ring that bell!,ring\n")
+    (test := tmp_path / "test.csv").write_text("request,tool\nPlease ring your bell!,ring\n")
     options = [one.format(model) for one in options]
     recipe = plan_episodes(
         model, [], *options, agents=2, tools=save_schemas(tmp_path, [RING]), test=str(test)
@@ -134,8 +139,8 @@ def test_each_writer_fills_the_round_repeatably(model, tmp_path, options, is_wri
     tasks, drafts = propose(recipe, tmp_path)
     requests = [task.prompt.lower() for task in tasks]
     assert len(tasks) >= recipe.learner.supervised
-    assert any("that" in one for one in requests) is is_written
-    assert "please ring that bell" not in requests
+    assert any("your" in one for one in requests) is is_written
+    assert "please ring your bell" not in requests
     assert bool(drafts) is is_trained
     assert propose(recipe, tmp_path)[0] == tasks
 
@@ -299,7 +304,7 @@ def test_a_run_reports_its_requests_and_exports(model, tmp_path):
     assert main(["report", "--run", str(run)]) == 0
     page = (run / "report.html").read_text()
     assert all(
-        text in page for text in ("Proposals by round", "Success by tool", "ring that bell", "own requests")
+        text in page for text in ("Proposals by round", "Success by tool", "ring your bell", "own requests")
     )
     network = LocalNetwork(FinishedRun(run))
     written = network.write_tasks(network.run.agents[0].did, held_out_tasks(network.run.recipe))
@@ -308,6 +313,6 @@ def test_a_run_reports_its_requests_and_exports(model, tmp_path):
         (inputs := tmp_path / "inputs.csv").write_text(text)
         answers = tmp_path / f"answers{number}.csv"
         assert main(["predict", str(inputs), "--run", str(run), "--to", str(answers)]) == 0
-        assert "ring that bell" in answers.read_text()
+        assert "ring your bell" in answers.read_text()
     assert main(["export", "--run", str(run), "--to", str(tmp_path / "export")]) == 0
-    assert sf.load(tmp_path / "export", tools=tools)("Hello").completion == "reply: ring that bell"
+    assert sf.load(tmp_path / "export", tools=tools)("Hello").completion == "reply: ring your bell"

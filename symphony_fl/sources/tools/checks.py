@@ -9,13 +9,13 @@ from symphony_fl.learning.environments.tools import Signature
 from symphony_fl.sources.tools.drafts import INCOMPLETE, Draft
 from symphony_fl.sources.tools.values import Detail, is_free_text, list_properties
 from symphony_fl.sources.tools.words import (
-    DIRECTIONS,
     FILLERS,
     NEGATIONS,
     NUMBERS,
     RELATIVE,
     VERB_CONCEPTS,
     find_concepts,
+    find_direction,
     split_name,
     split_words,
     stem_word,
@@ -23,7 +23,7 @@ from symphony_fl.sources.tools.words import (
 
 MAX_UNKNOWN_WORDS = 3  # that neither the tool nor the details explain
 _CODE = re.compile(r"[=_{}()<>\[\]|]|\b(action|details):", re.IGNORECASE)
-_NEUTRAL = find_concepts("off up more now new current another called named be will")
+_NEUTRAL = find_concepts("off up more now new current another called named be will our thanks again")
 _ATTRIBUTE = re.compile(r"\b(?:an?|the|my) \d|\d-[a-z]")  # as in "my 5 page report"
 _VAGUE = frozenset(("get", "set"))
 
@@ -111,25 +111,19 @@ def _check_choices(words: Sequence[str], details: Sequence[Detail]) -> str:
         elif choices and isinstance(value, str):
             others = [one for one in choices if not _contains(chosen, one) and str(one) not in FILLERS]
             verbs = find_concepts(*words) & RELATIVE
-            if not (_contains(words, value) or verbs & _find_direction(value)):
+            if not (_contains(words, value) or verbs & find_direction(value)):
                 return "missing_value"
             if any(
-                _contains(words, one) or verbs & _find_direction(one) - _find_direction(value)
-                for one in others
+                _contains(words, one) or verbs & find_direction(one) - find_direction(value) for one in others
             ):
                 return "extra_value"
     return ""
 
 
-def _find_direction(choice: object) -> set[str]:
-    """Return the concept of adding or removing that a choice expresses, if any."""
-    return find_concepts(DIRECTIONS.get(str(choice).casefold(), str(choice))) & RELATIVE
-
-
 def _confuses_amount(request: str, draft: Draft) -> bool:
     """Return whether a request states a change by 5 as a level or as its object's size, or a level as a change."""
-    changes = _find_direction(draft.tool) or any(
-        _find_direction(one.value) for one in draft.details if one.choices
+    changes = find_direction(draft.tool) or any(
+        find_direction(one.value) for one in draft.details if one.choices
     )
     if changes or "by" in split_words(draft.action):
         may_create = split_name(draft.tool)[:1] == ["add"]  # "add a 2 hour meeting"
@@ -167,7 +161,7 @@ def _singles_out_tool(request: str, draft: Draft, signatures: Mapping[str, Signa
         return False
     names = {one.name for one in draft.details}
     for name, other in signatures.items():
-        if _find_direction(name) - stated:  # a request for it would say so
+        if find_direction(name) - stated:  # a request for it would say so
             continue
         takes_details = names <= other["parameters"]["properties"].keys()
         is_rival = takes_details and names >= set(other["parameters"].get("required", ()))

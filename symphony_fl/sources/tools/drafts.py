@@ -186,13 +186,17 @@ class Drafter:
         is_named = not others and len(split_name(tool)) > 1 and self._rng.random() < _P_NAME
         if is_named or not action or others & set(split_words(action)):
             action = " ".join(split_name(tool))
-        verb, space, rest = action.partition(" ")
-        synonyms = list_synonyms(
-            next((DIRECTIONS[one] for one in chosen if one in DIRECTIONS), verb.casefold())
-        )
-        if synonyms and verb.casefold() not in chosen and self._rng.random() < _P_SYNONYM:
-            verb = self._rng.choice(synonyms)
-        return verb.capitalize() + space + rest
+        return vary_verb(action, details, self._rng)
+
+
+def vary_verb(action: str, details: Sequence[Detail], rng: random.Random) -> str:
+    """Return an action as a sentence, sometimes with a synonym of its verb or of a chosen direction."""
+    chosen = [str(one.value).casefold() for one in details if one.choices]
+    verb, space, rest = action.partition(" ")
+    synonyms = list_synonyms(next((DIRECTIONS[one] for one in chosen if one in DIRECTIONS), verb.casefold()))
+    if synonyms and verb.casefold() not in chosen and rng.random() < _P_SYNONYM:
+        verb = rng.choice(synonyms)
+    return verb.capitalize() + space + rest
 
 
 def _is_valid(signature: Signature, arguments: dict[str, Any]) -> bool:

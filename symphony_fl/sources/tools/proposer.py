@@ -17,6 +17,7 @@ from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import partial
+from itertools import cycle, islice
 from statistics import fmean
 
 import torch
@@ -32,7 +33,7 @@ from symphony_fl.learning.selfplay.chat_writer import ChatWriter
 from symphony_fl.learning.skills import SkillError, Task
 from symphony_fl.learning.tasks.task_sampler import Sampler
 from symphony_fl.sources.tools.checks import find_fault
-from symphony_fl.sources.tools.decoys import add_decoys
+from symphony_fl.sources.tools.decoys import draw_decoys, list_rivals, offer_tools, redirect_drafts
 from symphony_fl.sources.tools.drafts import INCOMPLETE, UNSERVED, Draft
 from symphony_fl.sources.tools.skill import ToolSkill
 from symphony_fl.sources.tools.variation import vary_case, vary_words
@@ -68,6 +69,7 @@ class RequestProposer:
     sampler : draws kinds of request.
     held_out : the tasks of the evaluation, whose requests are never trained on.
     writer : another model, "self" for the adapter, or "" for a program.
+    unsampled : how many of the last tasks are only targets. Requests for decoys must be, since nothing can run them.
     weight : of the proposer's loss; with 0, the base model writes.
     """
 
@@ -76,6 +78,7 @@ class RequestProposer:
     held_out: Sequence[Task]
     writer: ChatWriter | str
     count: int
+    unsampled: int
     group: int
     weight: float
     seed: int
@@ -93,26 +96,35 @@ class RequestProposer:
             reserved = {_identify(task.prompt) for task in skill.write_tasks(policy, self.held_out)}
             drafter = skill.build_drafter(policy, own, rng)
             drafts = list(map(drafter.draw, kinds))
-            written, rollout = self._write(gradient, drafts, rng)
+            decoys = draw_decoys(drafter.signatures, set(skill.kinds) - {UNSERVED, INCOMPLETE}, rng)
+            contrasts = redirect_drafts(drafts, decoys, rng)[: min(self.unsampled, len(drafts) // 2)]
+            written, rollout = self._write(gradient, [*contrasts, *drafts], rng)
+        signatures = drafter.signatures
         proposals = [
-            Proposal(draft, text, find_fault(text, draft, drafter.signatures)) for draft, text in written
+            Proposal(draft, text, find_fault(text, draft, list_rivals(draft, signatures, decoys)))
+            for draft, text in written
         ]
-        offered = add_decoys(
-            list(drafter.signatures.values()), set(skill.kinds) - {UNSERVED, INCOMPLETE}, rng
-        )
+        places = min(self.unsampled, self.count * len(contrasts) // (len(contrasts) + len(drafts)))
+        last = self._rank(proposals, contrasts, reserved)[:places]
+        if not (ranked := self._rank(proposals, drafts, reserved)):
+            raise SkillError("--test: holds every request that was written for these tools; remove some rows")
+        chosen = list(islice(cycle(ranked), self.count - len(last)))
+        rng.shuffle(chosen)
+        asked = {one.draft.tool for one in last}
+        offered = offer_tools(signatures, [one for one in decoys if one.name in asked], rng)
         names = [tool["name"] for tool in offered]
         tasks = []
-        chosen = self._select(proposals, drafts, reserved)
-        for proposal in chosen:
-            text = vary_words(proposal.text, proposal.draft, drafter.signatures, names, rng)
+        for proposal in [*chosen, *last]:
+            draft = proposal.draft
+            text = vary_words(proposal.text, draft, list_rivals(draft, signatures, decoys), names, rng)
             text = vary_case(proposal.text if _identify(text) in reserved else text, rng)
-            proposal.task = skill.build_task(text, proposal.draft, offered, has_reply=rng.random() < _P_REPLY)
+            has_reply = draft.tool not in asked and rng.random() < _P_REPLY
+            proposal.task = skill.build_task(text, draft, offered, has_reply=has_reply)
             tasks.append(proposal.task)
         for one in proposals:
             answer = "\n".join([*map(format_call, one.draft.chain.calls), one.draft.reply]).strip()
             meter.record_verdict(one.text, answer, one.fault)
         meter.add("proposals/written", sum(one.task is not None for one in proposals), len(tasks))
-        rng.shuffle(tasks)
         if rollout is None or not self.weight:
             return tasks, []
         return tasks, [partial(self._score, gradient, rollout, proposals)]
@@ -140,10 +152,10 @@ class RequestProposer:
             texts, rollout = write_requests(policy, drafts, self.group, gradient.settings.temperature, rng)
         return [(drafts[row // self.group], text) for row, text in enumerate(texts)], rollout
 
-    def _select(
+    def _rank(
         self, proposals: Sequence[Proposal], drafts: Sequence[Draft], reserved: set[str]
     ) -> list[Proposal]:
-        """Take a distinct faithful request of each draft in turn, so that easy wordings displace no tool."""
+        """List a distinct faithful request of each draft in turn, so that easy wordings displace no tool."""
         seen = set(reserved)
         ranked = []
         for draft in drafts:
@@ -158,10 +170,8 @@ class RequestProposer:
             ranked += list(enumerate(new))
             if is_free:
                 ranked.append((self.group if new else 1, plain))
-        if not ranked:
-            raise SkillError("--test: holds every request that was written for these tools; remove some rows")
         ranked.sort(key=lambda pair: pair[0])
-        return [ranked[index % len(ranked)][1] for index in range(self.count)]
+        return [proposal for _, proposal in ranked]
 
     def _score(
         self,

@@ -96,7 +96,7 @@ class Tools(Environments):
         return {"rows": [values | choose_warm_start(plan, tool_format) | plan.given]}
 
     def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
-        choices = select_parts("tools", "requests", "order")
+        choices = select_parts("tools", "requests", "interpolation", "order")
         if plan.recipe.learner.prompts:
             choices += select_parts("tools", "solver")
         if plan.recipe.learner.prompts and getattr(plan.recipe.reward, "use", "") == "curriculum":
@@ -202,6 +202,7 @@ class Tools(Environments):
             if writer in ("", "self")
             else ChatWriter(writer, WRITER_KEY_VARIABLE, recipe.model.device, recipe.model.dtype),
             _count_tasks(recipe),
+            _count_unsampled(recipe),
             options.group,
             options.weight if recipe.learner.prompts else 0.0,  # without sampling, no GRPO loss is computed
             context.seed,
@@ -249,3 +250,11 @@ def _count_tasks(recipe: Recipe) -> int:
     if getattr(learner, "supervise", "") == "unsolved":
         return learner.steps * (learner.prompts + targets)
     return learner.steps * max(learner.prompts, targets)
+
+
+def _count_unsampled(recipe: Recipe) -> int:
+    """Return the tasks of a round that the solver learns only as targets."""
+    learner = recipe.learner
+    if getattr(learner, "supervise", "") == "unsolved":
+        return 0
+    return _count_tasks(recipe) - learner.steps * learner.prompts

@@ -19,6 +19,7 @@ USUAL_RANGE = 60  # of a number without bounds
 MAX_ITEMS = 8
 MEAN_OPTIONAL = 2  # arguments of a call, at most
 _P_OPTIONAL = 0.5
+_TEXT_SHARE = 0.6  # of that, for a free text; a model that sees many invents them
 _P_ROUND = 0.6  # of a multiple of five, in a wide range
 _P_FRACTION = 0.3
 _WIDE_RANGE = 30
@@ -114,7 +115,8 @@ def _draw_object(rng: random.Random, schema: Schema, draw_text: DrawText) -> dic
     values = {}
     for name, one in properties.items():
         value = draw_value(rng, name, one, draw_text)
-        if name in required or (rng.random() < share and value != one.get("default") and not is_id(name)):
+        is_drawn = rng.random() < share * (_TEXT_SHARE if is_free_text(one) else 1)
+        if name in required or (is_drawn and value != one.get("default") and not is_id(name)):
             values[name] = value
     return values
 

@@ -28,14 +28,19 @@ _P_OTHER_VERB = 0.35
 _P_SHORTEN = 0.6
 _P_TERSE = 0.3  # that a shortened request also loses a given word of the tool's name
 _P_NO_VERB = 0.3  # of requests to create something
-_P_DIRECTION = 0.25  # of requests to set a level
+_P_DIRECTION = 0.5  # of requests to set a level
+_P_LEVEL_VERB = 0.5  # that a verb states the direction
+_P_DETERMINER = 0.4
+_P_ENDING = 0.15
 _P_LOWER_CASE = 0.5
 _P_SENTENCE = 0.5  # of the others
 _MISLEADING_WEIGHT = 6  # of a verb in another tool's name
-_LEVEL_VERBS = ("raise", "lower", "increase", "decrease")  # as in "lower it to 5"
+_LEVEL_VERBS = ("raise", "lower", "increase", "decrease", "reduce")  # as in "lower it to 5"
 _CREATION_VERBS = ("set", "make")  # as in "make a list"
 _INDEFINITE = frozenset(("a", "an"))
 _ARTICLES = _INDEFINITE | {"the"}
+_DETERMINERS = ("my", "my", "our", "this", "that")
+_ENDINGS = ("please", "now", "for me", "thanks", "again")
 _JOINTS = frozenset(("and", "or", "of", "in"))  # which need their neighbours
 
 
@@ -69,7 +74,7 @@ def vary_words(
             spare.update(word for word in split_name(draft.tool) if rng.random() < _P_TERSE)
         spare.update(word for word in sorted(_ARTICLES) if rng.random() < _P_SHORTEN)
         words = _drop_words(words, spare, is_faithful)
-    return " ".join(words)
+    return " ".join(_pad_words(words, is_faithful, rng))
 
 
 def vary_case(request: str, rng: random.Random) -> str:
@@ -87,9 +92,6 @@ def _replace_verb(
         verbs = list_synonyms(word)
         if word not in verbs or verbs[0] in READING:
             continue
-        has_number = any(map(str.isdecimal, "".join(words)))
-        if verbs[0] == "set" and has_number and not find_concepts(*words) & RELATIVE:
-            verbs += _LEVEL_VERBS
         if _creates(words[index:]):
             verbs += _CREATION_VERBS
         edits = {verb: [*words[:index], verb, *words[index + 1 :]] for verb in verbs}
@@ -106,14 +108,32 @@ def _creates(words: list[str]) -> bool:
 
 
 def _insert_direction(words: list[str], draft: Draft, is_faithful: Check, rng: random.Random) -> list[str]:
-    """Turn "to 5" into "up to 5" or "down to 5", which still name a level."""
+    """Turn "set it to 5" into "lower it to 5" or "set it down to 5", which still name a level."""
     if find_concepts(*words) & (RELATIVE | DIRECTIONS.keys()):
         return words
     levels = {str(one.value) for one in draft.details if type(one.value) in (int, float)}
     for index, word in enumerate(words[:-1]):
         if word == "to" and levels.intersection(split_words(words[index + 1])):
-            edit = [*words[:index], rng.choice(list(DIRECTIONS)), *words[index:]]
+            verb = next(
+                (place for place in range(index) if "set" in list_synonyms(words[place].lower())), None
+            )
+            if verb is not None and rng.random() < _P_LEVEL_VERB:
+                edit = [*words[:verb], rng.choice(_LEVEL_VERBS), *words[verb + 1 :]]
+            else:
+                edit = [*words[:index], rng.choice(list(DIRECTIONS)), *words[index:]]
             return edit if is_faithful(edit) else words
+    return words
+
+
+def _pad_words(words: list[str], is_faithful: Check, rng: random.Random) -> list[str]:
+    """Add words that mean nothing for the call. Otherwise a model takes each unfamiliar word for an optional value."""
+    if "the" in words and rng.random() < _P_DETERMINER:
+        index = words.index("the")
+        edit = [*words[:index], rng.choice(_DETERMINERS), *words[index + 1 :]]
+        words = edit if is_faithful(edit) else words
+    if rng.random() < _P_ENDING:
+        edit = [*words[:-1], words[-1].rstrip(".?!"), *rng.choice(_ENDINGS).split()]
+        words = edit if is_faithful(edit) else words
     return words
 
 

@@ -54,3 +54,8 @@ def find_concepts(*texts: str) -> set[str]:
     """Return the concepts of texts or identifiers."""
     words = {word for text in texts for word in split_name(text)} - FILLERS
     return {next(iter(list_synonyms(word)), stem_word(word)) for word in words}
+
+
+def find_direction(choice: object) -> set[str]:
+    """Return the concept of adding or removing that a choice or a name expresses, if any."""
+    return find_concepts(DIRECTIONS.get(str(choice).casefold(), str(choice))) & RELATIVE

@@ -67,6 +67,12 @@ requests:
     learner.temperature: 0.9
   reason: Each pass reads the tools' schemas, so steps are large. Longer ones upset the decision to call at all.
 
+interpolation:
+  when: Tools without rows
+  values:
+    learner.interpolation: 0.6
+  reason: The whole change fits the model's own wording, and transfers less to people's.
+
 solver:
   when: Tools without rows, with sampling
   values:
