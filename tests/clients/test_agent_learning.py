@@ -69,6 +69,19 @@ def test_the_shared_reward_changes_the_update_by_its_weight_only(tmp_path: Path,
     assert "reward_shared/sort" not in reports[0].metrics, "nothing was heard before the first round"
 
 
+def test_interpolation_keeps_a_share_of_the_same_training(tmp_path: Path) -> None:
+    changes = []
+    for share in (1, 0.5):
+        recipe = load_recipe("smoke", [*PAIR, "strategy=isolated", f"learner.interpolation={share}"])
+        for round in (1, 2):
+            agent = _open(tmp_path / str(share), 0, recipe)
+            agent.train(round)
+            agent.close()
+        changes.append(agent.state.adapter - agent.initial)
+    whole, half = changes
+    assert np.linalg.norm(half - whole / 2) < 0.01 * np.linalg.norm(whole)
+
+
 def test_a_liar_is_cut_off_by_the_honest(tmp_path: Path) -> None:
     """Agent 0 of a ring of four hears 1 and 3: of three values the middle one counts."""
     recipe = load_recipe(
