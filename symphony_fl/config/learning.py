@@ -22,7 +22,7 @@ class ModelOptions(Options):
     dtype: Literal["float32", "bfloat16", "float16"] = option("float32", "type of the frozen weights")
     autocast: bool = option(
         False,
-        "multiply in bfloat16 where that is faster: for a float32 Llama or Granite on a CPU with AMX, or an AMD one with AVX-512",
+        "multiply in bfloat16 where that is faster: for a float32 Llama or Granite with AMX or AMD's AVX-512",
     )
     device: str = option("cpu", "torch device: cpu, cuda, cuda:1 or mps; auto: the GPUs if PyTorch finds any")
 

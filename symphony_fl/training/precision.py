@@ -24,7 +24,7 @@ BFLOAT16_PARAMETERS = (
 
 
 def choose_cpu_precision(recipe: Recipe, keys: set[str]) -> tuple[dict[str, str], list[str]]:
-    """Return bfloat16, with a note, for a large model on a CPU that is faster in it, unless the user set a precision."""
+    """Return bfloat16, with a note, for a large model if the CPU is faster in it, unless the user set a precision."""
     is_chosen = "model.dtype" in keys or recipe.model.quantization != "none"
     if is_chosen or not has_fast_bfloat16() or count_parameters(recipe) <= BFLOAT16_PARAMETERS:
         return {}, []

@@ -11,7 +11,7 @@ from symphony_fl.learning.environments.tools import build_signature, build_valid
 from symphony_fl.learning.prompts.short_calls import parse_calls
 from symphony_fl.sources.tools.chains import Chain, Link, Reference
 from symphony_fl.sources.tools.checks import find_fault
-from symphony_fl.sources.tools.decoys import draw_decoys, offer_tools, redirect_drafts
+from symphony_fl.sources.tools.decoys import draw_decoys, list_rivals, offer_tools, redirect_drafts
 from symphony_fl.sources.tools.drafts import INCOMPLETE, UNSERVED, Draft, Drafter
 from symphony_fl.sources.tools.judge import Judge
 from symphony_fl.sources.tools.results import list_fields
@@ -240,7 +240,8 @@ def test_varied_requests_stay_faithful(trials):
     assert {"change the attic door to shut", "set attic to shut"} <= doors
     assert {"set my attic door to shut", "set the attic door to shut now"} <= doors
     assert not any(find_fault(text, DOOR, trials.signatures) for text in doors)
-    assert all("my chairs by 3" in text for text in vary("increase my chairs by 3", CHAIRS))
+    assert all("my chairs" in text for text in vary("increase my chairs by 3", CHAIRS))
+    assert "raise my chairs 3" in vary("increase my chairs by 3", CHAIRS)
 
 
 def describe_tool(name):
@@ -302,7 +303,9 @@ def build_tools(name, **properties):
     [
         ("extend_loan", {"days": {"type": "integer"}}, "create_loan", True),
         ("switch_heater", {"state": {"enum": ["on", "off"]}}, "switch_pump", True),
-        ("set_fee", {"euros": {"type": "integer"}}, "change_fee", False),  # no request tells them apart
+        ("set_fee", {"euros": {"type": "integer"}}, "change_fee", True),
+        ("set_fee", {"euros": {"type": "integer"}}, "update_fee", False),  # no request tells them apart
+        ("switch_heater", {"state": {"enum": ["on", "off"]}}, "set_fee", False),
         ("set_fee", {"euros": {"type": "integer"}}, "get_fee", False),
         ("set_fee", {"euros": {"type": "integer"}}, "set_title", False),  # a title has no euros
         ("set_genre", {"genre": {"type": "string"}}, "set_title", False),
@@ -310,6 +313,19 @@ def build_tools(name, **properties):
 )
 def test_a_decoy_needs_a_name_that_fits_its_twins_values(twin, properties, name, is_decoy):
     assert bool(draw_decoys(build_tools(twin, **properties), [name], random.Random(0))) == is_decoy
+
+
+def test_a_decoy_that_changes_a_level_gets_a_direction():
+    rng = random.Random(0)
+    tools = build_tools("set_fee", euros={"type": "integer"})
+    chain = Chain([{"name": "set_fee", "arguments": {"euros": 3}}], ["Done"])
+    draft = Draft("set_fee", "set_fee", "Set the fee", [Detail("euros", 3)], chain)
+    decoys = draw_decoys(tools, ["change_fee"], rng)
+    (redirected,) = redirect_drafts([draft], decoys, rng)
+    direction = redirected.chain.calls[0]["arguments"]["direction"]
+    rivals = list_rivals(redirected, tools, decoys)
+    assert find_fault(f"turn the fee {direction} by 3", redirected, rivals) == ""
+    assert find_fault(f"turn the fee {direction} to 3", redirected, rivals) == "ambiguous"
 
 
 def test_a_decoys_draft_has_the_twins_values_without_its_direction():

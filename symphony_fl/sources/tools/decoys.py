@@ -14,17 +14,21 @@ from typing import NamedTuple
 
 from symphony_fl.learning.environments.tools import Signature
 from symphony_fl.sources.tools.drafts import Draft, vary_verb
-from symphony_fl.sources.tools.values import list_properties
+from symphony_fl.sources.tools.values import Detail, Schema, list_properties
 from symphony_fl.sources.tools.words import (
+    DIRECTIONS,
     READING,
     VERB_CONCEPTS,
     find_concepts,
     find_direction,
+    list_synonyms,
     split_name,
 )
 
 MAX_DECOYS = 3  # each lengthens the prompt
 _P_DISGUISE = 0.5  # that a real tool is described like its decoy
+_DIRECTION = "direction"
+_MOVING_VERBS = ("change", "adjust")
 
 
 class Decoy(NamedTuple):
@@ -42,25 +46,29 @@ class Decoy(NamedTuple):
         """Return a draft of the twin as one of the decoy, with the same values. The call is never run."""
         name = self.name
         *earlier, last = draft.chain.calls
-        dropped = last["arguments"].keys() - self.signature["parameters"]["properties"].keys()
+        schemas = list_properties(self.signature["parameters"])
+        dropped = last["arguments"].keys() - schemas.keys()
         arguments = {key: value for key, value in last["arguments"].items() if key not in dropped}
         details = [one for one in draft.details if one.name not in dropped]
+        action = " ".join(split_name(name))
+        if schemas.keys() - list_properties(self.twin["parameters"]).keys():
+            arguments[_DIRECTION] = rng.choice(list(DIRECTIONS))
+            details.append(Detail(_DIRECTION, arguments[_DIRECTION], tuple(DIRECTIONS)))
+            action += f" {arguments[_DIRECTION]} by an amount"
         chain = replace(
             draft.chain, calls=[*earlier, {"name": name, "arguments": arguments}], details=details
         )
-        action = vary_verb(" ".join(split_name(name)), details, rng)
-        return replace(draft, tool=name, action=action, details=details, chain=chain)
+        return replace(draft, tool=name, action=vary_verb(action, details, rng), details=details, chain=chain)
 
 
 def draw_decoys(tools: Mapping[str, Signature], names: Iterable[str], rng: random.Random) -> list[Decoy]:
-    """Return decoys for those of the other `names` that are most similar to the tools."""
+    """Return decoys for some of the other `names`, preferring other actions on the tools' objects."""
     candidates = []
     for name in sorted(set(names) - tools.keys()):
-        twins = [twin for twin in tools.values() if _can_imitate(twin, name)]
-        if twins:
-            twin = max(twins, key=lambda one: (_compare_names(name, one["name"]), rng.random()))
-            weight = _compare_names(name, twin["name"]) * rng.uniform(0.25, 1)
-            candidates.append((weight, Decoy(_imitate_tool(twin, name), twin)))
+        decoys = [decoy for twin in tools.values() if (decoy := _imitate_tool(twin, name))]
+        if decoys:
+            decoy = max(decoys, key=lambda one: (_compare_names(name, one.twin["name"]), rng.random()))
+            candidates.append((_compare_names(name, decoy.twin["name"]) * rng.uniform(0.25, 1), decoy))
     candidates.sort(key=lambda pair: -pair[0])
     return [decoy for _, decoy in candidates[:MAX_DECOYS]]
 
@@ -100,32 +108,43 @@ def _compare_names(first: str, second: str) -> int:
     return len(shared) + len(shared - VERB_CONCEPTS)
 
 
-def _can_imitate(twin: Signature, name: str) -> bool:
-    """Return whether a name resembles the twin's, and says enough for a request that tells the two apart."""
-    concepts = find_concepts(name)
-    twin_concepts = find_concepts(twin["name"])
-    if not concepts & twin_concepts or concepts & READING != twin_concepts & READING:
-        return False
-    if nouns := twin_concepts - concepts - VERB_CONCEPTS - find_concepts(*split_name(twin["name"])[:1]):
-        for key, schema in list_properties(twin["parameters"]).items():
-            if schema["type"] in ("integer", "number") or nouns & find_concepts(key):
-                return False  # such a value belongs to the twin's object
-    return bool(concepts - twin_concepts) or _imitate_tool(twin, name)["parameters"] != twin["parameters"]
+def _imitate_tool(twin: Signature, name: str) -> Decoy | None:
+    """Return a decoy whose name differs from the twin's in one word, if a request can tell the two apart."""
+    old_words = split_name(twin["name"])
+    new_words = split_name(name)
+    if len(old_words) != len(new_words) or len(old_words) < 2:
+        return None
+    changes = [(old, new) for old, new in zip(old_words, new_words, strict=True) if old != new]
+    if len(changes) != 1 or READING & find_concepts(name) != READING & find_concepts(twin["name"]):
+        return None
+    ((old, new),) = changes
+    verb = next(filter(list_synonyms, old_words), old_words[0])
+    schemas = list_properties(twin["parameters"])
+    if old != verb and any(_is_number(one) or old in split_name(key) for key, one in schemas.items()):
+        return None  # such a value belongs to the twin's object
+    schema = _adapt_schema(twin["parameters"], old, new) if old == verb else twin["parameters"]
+    if find_concepts(old) == find_concepts(new) and schema == twin["parameters"]:
+        return None
+    return Decoy(_rename_tool({**twin, "parameters": schema}, name), twin)
 
 
-def _imitate_tool(twin: Signature, name: str) -> Signature:
-    """Return the twin under another name. A choice between up and down belongs to the twin's verb."""
-    schema = twin["parameters"]
-    if split_name(name)[:1] != split_name(twin["name"])[:1]:
-        choices = {key: one.get("enum") or () for key, one in list_properties(schema).items()}
-        kept = [key for key, values in choices.items() if not any(map(find_direction, values))]
-        if len(kept) < len(choices):
-            required = [key for key in schema.get("required", ()) if key in kept]
-            schema = schema | {
-                "properties": {key: schema["properties"][key] for key in kept},
-                "required": required,
-            }
-    return _rename_tool({**twin, "parameters": schema}, name)
+def _adapt_schema(schema: Schema, old_verb: str, new_verb: str) -> Schema:
+    """Return a tool's parameters for another verb. Beside `set_price`, `change_price` is taken to move up or down."""
+    schemas = list_properties(schema)
+    directions = [key for key, one in schemas.items() if any(map(find_direction, one.get("enum") or ()))]
+    properties = {key: schema["properties"][key] for key in schemas if key not in directions}
+    required = [key for key in schema.get("required", ()) if key not in directions]
+    if directions:
+        return {**schema, "properties": properties, "required": required}
+    is_level = old_verb == "set" and sum(map(_is_number, schemas.values())) == 1
+    if is_level and new_verb in _MOVING_VERBS and _DIRECTION not in properties:
+        properties[_DIRECTION] = {"type": "string", "enum": list(DIRECTIONS)}
+        return {**schema, "properties": properties, "required": [*required, _DIRECTION]}
+    return schema
+
+
+def _is_number(schema: Schema) -> bool:
+    return schema["type"] in ("integer", "number")
 
 
 def _rename_tool(tool: Signature, name: str) -> Signature:

@@ -30,6 +30,7 @@ _P_TERSE = 0.3  # that a shortened request also loses a given word of the tool's
 _P_NO_VERB = 0.3  # of requests to create something
 _P_DIRECTION = 0.5  # of requests to set a level
 _P_LEVEL_VERB = 0.5  # that a verb states the direction
+_P_NO_BY = 0.3
 _P_DETERMINER = 0.4
 _P_ENDING = 0.15
 _P_LOWER_CASE = 0.5
@@ -66,6 +67,8 @@ def vary_words(
         words = _replace_verb(words, misleading, is_faithful, rng)
     if sets_value(draft) and rng.random() < _P_DIRECTION:
         words = _insert_direction(words, draft, is_faithful, rng)
+    if find_concepts(*words) & RELATIVE or DIRECTIONS.keys() & set(words):
+        words = _drop_by(words, is_faithful) if rng.random() < _P_NO_BY else words
     if rng.random() < _P_SHORTEN:
         spare = set(split_words(draft.action)[1:]) - FILLERS - set(split_name(draft.tool))
         required = signatures[draft.tool]["parameters"].get("required", ())
@@ -121,6 +124,15 @@ def _insert_direction(words: list[str], draft: Draft, is_faithful: Check, rng: r
                 edit = [*words[:verb], rng.choice(_LEVEL_VERBS), *words[verb + 1 :]]
             else:
                 edit = [*words[:index], rng.choice(list(DIRECTIONS)), *words[index:]]
+            return edit if is_faithful(edit) else words
+    return words
+
+
+def _drop_by(words: list[str], is_faithful: Check) -> list[str]:
+    """Turn "raise it by 5" into "raise it 5"."""
+    for index, word in enumerate(words[:-1]):
+        if word == "by" and words[index + 1][0].isdecimal():
+            edit = words[:index] + words[index + 1 :]
             return edit if is_faithful(edit) else words
     return words
 
