@@ -25,7 +25,7 @@ from symphony_fl.sources.tools.words import (
     split_name,
 )
 
-MAX_DECOYS = 3  # each lengthens the prompt
+MAX_DECOYS = 6  # each lengthens the prompt
 _P_DISGUISE = 0.5  # that a real tool is described like its decoy
 _DIRECTION = "direction"
 _MOVING_VERBS = ("change", "adjust")
