@@ -16,7 +16,14 @@ from scripts.measure import ROOT
 from scripts.scorecard.alternatives import answer_untrained, classify_linearly, tag_linearly, write_plain_sql
 from scripts.scorecard.gsm8k import FORMAT_ONLY, prepare_gsm8k
 from scripts.scorecard.records import POOLED, SINGLE, Record, write_rows
-from scripts.scorecard.tool_jobs import APPS_PROMPT, CONTROLS, HOME_PROMPT, prepare_apps, prepare_home
+from scripts.scorecard.tool_jobs import (
+    APPS_PROMPT,
+    CONTROLS,
+    HOME_PROMPT,
+    WHOLE_CHANGE,
+    prepare_apps,
+    prepare_home,
+)
 
 MODEL, LARGER = (f"HuggingFaceTB/SmolLM2-{size}-Instruct" for size in ("135M", "1.7B"))
 GRANITE = "ibm-granite/granite-4.0-350m"
@@ -265,6 +272,7 @@ JOBS = {
         "Chains of two tools, no tasks",
         "snips",
         partial(prepare_granite, prepare_apps),
+        WHOLE_CHANGE,
         options=(f"tasks.system={APPS_PROMPT}",),
         alternative=None,
         is_by_tool=True,

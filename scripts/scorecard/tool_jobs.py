@@ -24,11 +24,13 @@ APPS_PROMPT = (
 UNRELATED_ROWS = 40  # from each of two datasets
 LISTED_NAMES = 300  # per app
 _SPARSE = ("learner.optimizer=whitened", "exchange.selection=topk")
+WHOLE_CHANGE = {"no interpolation": ("learner.interpolation=1",)}
 CONTROLS = {
     "a program's wording": ("tasks.rows.writer=",),
     "frozen proposer": ("selfplay.weight=0",),
     "no GRPO": ("learner.prompts=0",),
     "no penalty on replies": ("selfplay.reply_kl=0",),
+    **WHOLE_CHANGE,
     "local reward": ("reward=local",),
     "isolated": ("strategy=isolated",),
     POOLED: ("agents=1", "learner.steps=8"),
