@@ -37,7 +37,7 @@ The difference, in points, is to the start, or for a control or an alternative t
 ε begin after a supervised warm start on made-up rows. Linear models get all training rows, pooled and without privacy.
 
 Times include start-up and evaluation: "25 CPU" is CPU minutes, and "25 on 1" elapsed minutes on one core.
-"bf16" marks runs with [bfloat16 products](hardware.md#mixed-precision-on-a-cpu), which are about twice as fast.
+"bf16" marks runs with [bfloat16 products](hardware.md#mixed-precision-on-a-cpu), which are up to twice as fast.
 Processors differ as much, so times compare only roughly.
 
 | Job | Rows | Before | After | Difference | Seed: minutes | MB sent per agent | Commit |
@@ -112,7 +112,7 @@ def render_tools(records: list[Record]) -> str:
     rows = []
     for name, job in JOBS.items():
         defaults = {run["seed"]: run for run in select_runs(records, name, DEFAULTS)}
-        if not (job.is_by_tool and defaults):
+        if not (job.is_by_tool and any(run["job"] == name for run in records)):
             continue
         for arm in (DEFAULTS, *job.arms):
             label = f"**{job.title}** (`{name}`)" if arm == DEFAULTS else f"control: {arm}"
