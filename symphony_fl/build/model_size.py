@@ -46,10 +46,8 @@ def build_model_shape(metadata: ModelMetadata, recipe: Recipe) -> ModelShape:
 def uses_autocast(recipe: Recipe) -> bool:
     """Return whether `model.autocast` is set, and this CPU and the model support it."""
     model = recipe.model
-    if not (model.autocast and has_fast_bfloat16()) or (model.dtype, model.quantization) != (
-        "float32",
-        "none",
-    ):
+    is_float32 = (model.dtype, model.quantization) == ("float32", "none")
+    if not (model.autocast and is_float32 and has_fast_bfloat16()):
         return False
     metadata = read_model_metadata(model.name, model.revision)
     if metadata is None or metadata.has_experts:

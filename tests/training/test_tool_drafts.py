@@ -1,6 +1,7 @@
 """The programs around written requests: sampled calls, checks and the judge."""
 
 import random
+import re
 from functools import partial
 
 import library_tools
@@ -240,8 +241,11 @@ def test_varied_requests_stay_faithful(trials):
     assert {"change the attic door to shut", "set attic to shut"} <= doors
     assert {"set my attic door to shut", "set the attic door to shut now"} <= doors
     assert not any(find_fault(text, DOOR, trials.signatures) for text in doors)
-    assert all("my chairs" in text for text in vary("increase my chairs by 3", CHAIRS))
-    assert "raise my chairs 3" in vary("increase my chairs by 3", CHAIRS)
+    chairs = vary("increase my chairs by 3", CHAIRS)
+    assert all(
+        re.search(r"my chairs (by )?3( please| now| for me| thanks| again)?$", text) for text in chairs
+    )
+    assert "raise my chairs 3" in chairs
 
 
 def describe_tool(name):

@@ -67,8 +67,9 @@ def vary_words(
         words = _replace_verb(words, misleading, is_faithful, rng)
     if sets_value(draft) and rng.random() < _P_DIRECTION:
         words = _insert_direction(words, draft, is_faithful, rng)
-    if find_concepts(*words) & RELATIVE or DIRECTIONS.keys() & set(words):
-        words = _drop_by(words, is_faithful) if rng.random() < _P_NO_BY else words
+    has_direction = find_concepts(*words) & RELATIVE or DIRECTIONS.keys() & set(words)
+    if has_direction and rng.random() < _P_NO_BY:
+        words = _drop_by(words, is_faithful)
     if rng.random() < _P_SHORTEN:
         spare = set(split_words(draft.action)[1:]) - FILLERS - set(split_name(draft.tool))
         required = signatures[draft.tool]["parameters"].get("required", ())
