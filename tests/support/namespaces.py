@@ -53,3 +53,18 @@ def loopback_only():
         yield
     finally:
         enter(descriptors[0])
+
+
+@contextmanager
+def original_namespace():
+    """Move this thread back to the process's first namespace, for the download of a model."""
+    if (descriptors := create_namespace()) is None:
+        yield
+        return
+    current = os.open(OWN, os.O_RDONLY)
+    enter(descriptors[0])
+    try:
+        yield
+    finally:
+        enter(current)
+        os.close(current)

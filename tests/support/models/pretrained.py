@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from namespaces import original_namespace
 
 from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.model.modules.hub import NotDownloaded
@@ -13,9 +14,10 @@ from symphony_fl.requests.pretrained import encoder_folder
 
 
 def smollm2_or_skip() -> Path:
-    """SmolLM2's folder."""
+    """SmolLM2's folder. A `loopback` test can download it too."""
     try:
-        return smollm2_folder()
+        with original_namespace():
+            return smollm2_folder()
     except ModelError as error:
         pytest.skip(str(error))
 
@@ -23,6 +25,7 @@ def smollm2_or_skip() -> Path:
 def encoder_or_skip() -> Path:
     """The folder of the encoder that reads requests."""
     try:
-        return encoder_folder()
+        with original_namespace():
+            return encoder_folder()
     except NotDownloaded as error:
         pytest.skip(str(error))
