@@ -7,6 +7,7 @@ SIGTERM (128 + the signal's number). An error is one line on standard error that
 from __future__ import annotations
 
 import importlib.metadata
+import os
 import signal
 import sys
 import threading
@@ -53,6 +54,7 @@ FAILED = 1
 REFUSED = 2
 INTERRUPTED = 130
 STOPPED = (signal.SIGTERM, signal.SIGHUP)  # the latter when a terminal is closed
+RESEND_SECONDS = 0.05
 FAILURE = "symphony_fl.launch.local_superlink.LaunchError"
 REFUSALS = {
     "symphony_fl.config.recipe.RecipeError",
@@ -112,6 +114,7 @@ class Stopped(BaseException):
 
     def __init__(self, number: int) -> None:
         super().__init__(f"stopped by {signal.Signals(number).name}")
+        self.number = number
         self.status = 128 + number
 
 
@@ -166,9 +169,22 @@ def _handle_signals() -> Iterator[None]:
     handled = [signum for signum in STOPPED if is_main_thread and signal.getsignal(signum) is signal.SIG_DFL]
     for signum in handled:
         signal.signal(signum, _stop)
+    report_unraisable = sys.unraisablehook
+
+    def resend_signal(unraisable: sys.UnraisableHookArgs) -> None:
+        """Send a signal again if it arrived in a finalizer or a fork's hook, whose exceptions Python discards."""
+        stopped = unraisable.exc_value
+        if not isinstance(stopped, Stopped):
+            report_unraisable(unraisable)
+            return
+        signal.signal(stopped.number, _stop)
+        threading.Timer(RESEND_SECONDS, os.kill, (os.getpid(), stopped.number)).start()
+
+    sys.unraisablehook = resend_signal
     try:
         yield
     finally:
+        sys.unraisablehook = report_unraisable
         for signum in handled:
             signal.signal(signum, signal.SIG_DFL)
 

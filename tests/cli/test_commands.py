@@ -201,6 +201,24 @@ def test_a_signal_shuts_a_command_down_cleanly(number: signal.Signals, tmp_path:
     assert not folder.exists()
 
 
+def test_a_signal_during_a_fork_is_not_lost():
+    code = """
+import os, signal, subprocess, sys, time
+import symphony_fl.tracking.replay as replay
+from symphony_fl.cli.main import main
+
+def wait(run, uri):
+    os.register_at_fork(after_in_parent=lambda: signal.raise_signal(signal.SIGTERM))
+    subprocess.run(["true"], preexec_fn=int)
+    time.sleep(30)
+
+replay.replay_runs = wait
+sys.exit(main(["replay", "all"]))
+"""
+    process = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60)
+    assert (process.returncode, process.stderr) == (143, "symphony: stopped by SIGTERM\n")
+
+
 def test_versions(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--version"]) == 0
     names = [line.split()[0] for line in capsys.readouterr().out.splitlines()]
