@@ -74,6 +74,7 @@ class Source:
     )
     can_validate = True
     suits_whitening = False  # whether whitened steps are its default, with or without sampling
+    layer_share = 1 / 3  # of the last layers, which whitened steps adapt by default
     has_control = False  # whether its skill validates on `CONTROL` tasks if there are no real ones
     min_steps = 0  # of each agent in a default run, if more than the model's size asks for
     rounds = 0  # of a default run; 0: planned from the data and the time limit

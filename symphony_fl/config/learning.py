@@ -375,7 +375,7 @@ class RequestsOptions(ComponentOptions):
     summary: ClassVar[str] = "on: requests are written for sampled calls"
     group: int = option(3, "requests that are written for each call", low=2, high=64)
     weight: float = option(
-        0.1, "weight of the proposer's GRPO loss; 0: the base model writes", low=0, high=100
+        0.4, "weight of the proposer's GRPO loss; 0: the base model writes", low=0, high=100
     )
     unserved: float = option(0.1, "share of requests that no tool serves", low=0, high=0.4)
     incomplete: float = option(0.05, "share of requests that lack a required value", low=0, high=0.4)

@@ -289,6 +289,26 @@ def test_a_varied_request_may_lose_its_verb_or_gain_a_direction(tools, text, wan
     assert varied & (wanted | unwanted) == wanted
 
 
+@pytest.mark.parametrize(
+    ("tool", "level", "names"),
+    [
+        ("set_delay", 90, {"maximum", "max", "highest"}),
+        ("set_delay", 1, {"minimum", "min", "lowest"}),
+        ("set_delay", 9, set()),
+        ("shift_delay", 90, set()),
+    ],
+)
+def test_only_a_level_at_its_bound_is_named(tool, level, names):
+    signatures = build_tools(tool, days={"type": "integer", "description": "1 to 90."})
+    draft = Draft(tool, tool, tool.replace("_", " "), [Detail("days", level)])
+    varied = [
+        vary_words(f"{draft.action} to {level}", draft, signatures, signatures, random.Random(seed)).split()
+        for seed in range(100)
+    ]
+    unnumbered = {word for words in varied if str(level) not in words for word in words}
+    assert unnumbered & {"maximum", "max", "highest", "minimum", "min", "lowest"} == names
+
+
 def test_a_decoy_borrows_the_parameters_of_the_most_similar_tool(trials):
     own = {name: trials.signatures[name] for name in ("add_chairs", "lend")}
     rng = random.Random(0)

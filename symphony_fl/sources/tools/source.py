@@ -68,7 +68,8 @@ class Tools(Environments):
     is_generated = True
     can_validate = False
     suits_whitening = True
-    min_steps = 24
+    layer_share = 0.65  # the last third alone often fails to tell similar tools apart
+    min_steps = 20
 
     def detect(self, paths: Sequence[str], options: Values) -> bool:
         return bool(options.get("tools")) and not (paths or options.get("env"))
@@ -99,6 +100,11 @@ class Tools(Environments):
         choices = select_parts("tools", "requests", "interpolation", "order")
         if plan.recipe.learner.prompts:
             choices += select_parts("tools", "solver")
+        declines_targets = "learner.supervised" in plan.keys and not getattr(
+            plan.recipe.learner, "supervised", 0
+        )
+        if plan.recipe.learner.prompts and not declines_targets:
+            choices += select_parts("tools", "balance")
         if plan.recipe.learner.prompts and getattr(plan.recipe.reward, "use", "") == "curriculum":
             choices += select_parts("tools", "weak_tools")
         if not plan.recipe.tasks.rows[0].test:

@@ -18,8 +18,8 @@ DrawText = Callable[[str], Any]
 USUAL_RANGE = 60  # of a number without bounds
 MAX_ITEMS = 8
 MEAN_OPTIONAL = 2  # arguments of a call, at most
-_P_OPTIONAL = 0.5
-_TEXT_SHARE = 0.6  # of that, for a free text; a model that sees many invents them
+_P_OPTIONAL = 0.5  # a model learns to omit rarer arguments, even if the request states them
+_P_BOUND = 0.12  # of a number in a wide, closed range
 _P_ROUND = 0.6  # of a multiple of five, in a wide range
 _P_FRACTION = 0.3
 _WIDE_RANGE = 30
@@ -107,6 +107,16 @@ def list_details(name: str, value: Any, schema: Schema) -> Iterator[Detail]:
         yield Detail(name, value, tuple(schema.get("enum", ())))
 
 
+def find_bounds(schema: Schema) -> tuple[float, float]:
+    """Return the bounds of a number in its schema or its description. Missing ones are infinite."""
+    stated = _RANGE.search(str(schema.get("description", "")))
+    low, high = sorted(map(float, stated.groups())) if stated else (-math.inf, math.inf)
+    return (
+        schema.get("minimum", schema.get("exclusiveMinimum", low)),
+        schema.get("maximum", schema.get("exclusiveMaximum", high)),
+    )
+
+
 def _draw_object(rng: random.Random, schema: Schema, draw_text: DrawText) -> dict[str, Any]:
     """Return the required properties, and some others that differ from their defaults."""
     properties = list_properties(schema)
@@ -115,22 +125,22 @@ def _draw_object(rng: random.Random, schema: Schema, draw_text: DrawText) -> dic
     values = {}
     for name, one in properties.items():
         value = draw_value(rng, name, one, draw_text)
-        is_drawn = rng.random() < share * (_TEXT_SHARE if is_free_text(one) else 1)
+        is_drawn = rng.random() < share
         if name in required or (is_drawn and value != one.get("default") and not is_id(name)):
             values[name] = value
     return values
 
 
 def _draw_number(rng: random.Random, schema: Schema) -> float:
-    """Return a number within the bounds of the schema or its description. Without any, small ones are likelier."""
-    stated = _RANGE.search(str(schema.get("description", "")))
-    bounds = sorted(map(float, stated.groups())) if stated else [-math.inf, math.inf]
-    low = schema.get("minimum", schema.get("exclusiveMinimum", bounds[0]))
-    high = schema.get("maximum", schema.get("exclusiveMaximum", bounds[1]))
-    if high - low <= USUAL_RANGE**2:
-        value: float = rng.uniform(low, high)
-    else:
+    """Return a number within its bounds. Without any, small ones are likelier."""
+    low, high = find_bounds(schema)
+    value: float
+    if high - low > USUAL_RANGE**2:
         value = min(max(low, 0), high - USUAL_RANGE) + USUAL_RANGE ** rng.random()
+    elif high - low >= _WIDE_RANGE and rng.random() < _P_BOUND:
+        value = rng.choice((low, high))
+    else:
+        value = rng.uniform(low, high)
     if schema["type"] == "number" and (high - low <= 2 or rng.random() < _P_FRACTION):
         value = round(value, 1)
     elif high - low >= _WIDE_RANGE and abs(value) > 5 and rng.random() < _P_ROUND:

@@ -1,16 +1,19 @@
 """Edits that bring a written request closer to people's: another verb, fewer words, another case.
 
-A writer repeats the tool's description, and a user does not. An edit is kept only if it passes `checks.py`.
+A writer repeats the tool's description, and a user does not. An edit is kept only if it passes `checks.py`,
+except the last, which names a bound instead of its number.
 """
 
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterable, Mapping
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from symphony_fl.learning.environments.tools import Signature
 from symphony_fl.sources.tools.checks import find_fault, sets_value
 from symphony_fl.sources.tools.drafts import Draft
+from symphony_fl.sources.tools.values import find_bounds, list_properties
 from symphony_fl.sources.tools.words import (
     DIRECTIONS,
     FILLERS,
@@ -31,6 +34,7 @@ _P_NO_VERB = 0.3  # of requests to create something
 _P_DIRECTION = 0.5  # of requests to set a level
 _P_LEVEL_VERB = 0.5  # that a verb states the direction
 _P_NO_BY = 0.3
+_P_BOUND_NAME = 0.75  # of requests to set a level to a bound
 _P_DETERMINER = 0.4
 _P_ENDING = 0.15
 _P_LOWER_CASE = 0.5
@@ -42,6 +46,8 @@ _INDEFINITE = frozenset(("a", "an"))
 _ARTICLES = _INDEFINITE | {"the"}
 _DETERMINERS = ("my", "my", "our", "this", "that")
 _ENDINGS = ("please", "now", "for me", "thanks", "again")
+_LOWEST = ("minimum", "min", "the minimum", "the lowest")
+_HIGHEST = ("maximum", "max", "the maximum", "the highest")
 _JOINTS = frozenset(("and", "or", "of", "in"))  # which need their neighbours
 
 
@@ -65,7 +71,8 @@ def vary_words(
     if rng.random() < _P_OTHER_VERB:
         misleading = {word for name in offered for word in split_name(name)} - set(split_name(draft.tool))
         words = _replace_verb(words, misleading, is_faithful, rng)
-    if sets_value(draft) and rng.random() < _P_DIRECTION:
+    bound = _find_bound(draft, signatures[draft.tool])
+    if sets_value(draft) and not bound and rng.random() < _P_DIRECTION:
         words = _insert_direction(words, draft, is_faithful, rng)
     has_direction = find_concepts(*words) & RELATIVE or DIRECTIONS.keys() & set(words)
     if has_direction and rng.random() < _P_NO_BY:
@@ -78,7 +85,10 @@ def vary_words(
             spare.update(word for word in split_name(draft.tool) if rng.random() < _P_TERSE)
         spare.update(word for word in sorted(_ARTICLES) if rng.random() < _P_SHORTEN)
         words = _drop_words(words, spare, is_faithful)
-    return " ".join(_pad_words(words, is_faithful, rng))
+    request = " ".join(_pad_words(words, is_faithful, rng))
+    if bound and rng.random() < _P_BOUND_NAME:
+        return _name_bound(request, *bound, rng)
+    return request
 
 
 def vary_case(request: str, rng: random.Random) -> str:
@@ -127,6 +137,24 @@ def _insert_direction(words: list[str], draft: Draft, is_faithful: Check, rng: r
                 edit = [*words[:index], rng.choice(list(DIRECTIONS)), *words[index:]]
             return edit if is_faithful(edit) else words
     return words
+
+
+def _find_bound(draft: Draft, signature: Signature) -> tuple[float, tuple[str, ...]] | None:
+    """Return the level that a draft sets and the words for it, if it is a bound of its parameter."""
+    levels = [one for one in draft.details if type(one.value) in (int, float)]
+    if not sets_value(draft) or len(levels) != 1:
+        return None
+    name, level, _ = levels[0]
+    low, high = find_bounds(list_properties(signature["parameters"]).get(name, {}))
+    if level not in (low, high):
+        return None
+    return level, _HIGHEST if level == high else _LOWEST
+
+
+def _name_bound(request: str, level: float, names: Sequence[str], rng: random.Random) -> str:
+    """Turn "set it to 100%" into "set it to maximum". A model that only sees digits forgets such words."""
+    number = rf"(?<=\bto ){re.escape(str(level))}(?:%| percent)?(?!\w|\.\d)"
+    return re.sub(number, rng.choice(names), request, count=1)
 
 
 def _drop_by(words: list[str], is_faithful: Check) -> list[str]:

@@ -17,7 +17,6 @@ SAMPLING_OPTIONS = (
     "samples temperature clip_low clip_high normalization scale_rewards ratio ratio_cap kl_correction "
     "kl_reference truncation_penalty objective explore"
 ).split()
-LAYER_SHARE = 1 / 3
 MIN_LAYERS = 8
 FULL_RATE_ROWS = 128  # of all agents in a step, from which whitened steps take the preset's rate
 _SELECTORS = ("memory", "curriculum", "reward")
@@ -66,7 +65,8 @@ def choose_optimizer(facts: Facts, draft: Draft) -> Iterator[Choice]:
     shape = read_model_shape(recipe)
     if shape and shape.layers > MIN_LAYERS and not (recipe.adapter.start or _has_experts(facts)):
         reason = "The backward pass ends at the first adapted layer, and updates are smaller."
-        yield Choice("adapter.layers", max(MIN_LAYERS, round(LAYER_SHARE * shape.layers)), reason)
+        layers = round(facts.source.layer_share * shape.layers)
+        yield Choice("adapter.layers", max(MIN_LAYERS, layers), reason)
 
 
 def _choose_rate(draft: Draft) -> Choice:

@@ -70,7 +70,7 @@ requests:
 interpolation:
   when: Tools without rows
   values:
-    learner.interpolation: 0.6
+    learner.interpolation: 0.8
   reason: The whole change fits the model's own wording, and transfers less to people's.
 
 solver:
@@ -80,6 +80,12 @@ solver:
     learner.samples: 4
     learner.normalization: token
   reason: A group costs several targets. Its request is a target too, so a call that is never sampled is learned.
+
+balance:
+  when: Tools without rows, with sampling and targets
+  values:
+    learner.supervised_weight: 4.0
+  reason: Otherwise one group of samples turns a step as much as all of its targets do.
 
 weak_tools:
   when: Tools without rows, with a shared curriculum
