@@ -69,7 +69,7 @@ class Tools(Environments):
     can_validate = False
     suits_whitening = True
     layer_share = 0.65  # the last third alone often fails to tell similar tools apart
-    min_steps = 20
+    min_steps = 24
 
     def detect(self, paths: Sequence[str], options: Values) -> bool:
         return bool(options.get("tools")) and not (paths or options.get("env"))
