@@ -203,7 +203,7 @@ def test_replies_are_held_near_the_base_model_after_their_first_word(tmp_path, w
         targets.append([token for token, mark in zip(ids, marks, strict=True) if mark == 1])
         total -= own[torch.tensor(marks) == 1, targets[-1]].sum()
         total += weight * (base.exp() * (base - own))[torch.tensor(marks) == OPEN].sum()
-    expected = total / sum(map(len, targets))
+    expected = recipe.learner.supervised_weight * total / sum(map(len, targets))
     assert policy.base.tokenizer.batch_decode(targets)[1] == "I'm"
     torch.testing.assert_close(loss, expected)
     torch.testing.assert_close(*(torch.autograd.grad(one, policy.parameters()) for one in (loss, expected)))
@@ -213,6 +213,14 @@ def test_the_penalty_on_replies_needs_targets(model, tmp_path):
     options = "learner.supervised=0", "selfplay.reply_kl=2"
     with pytest.raises(RecipeError, match="reply_kl: has no effect"):
         plan_episodes(model, [], *options, tools=save_schemas(tmp_path, RING))
+
+
+@pytest.mark.parametrize(
+    ("options", "weight"), [((), 4), (("learner.supervised=0",), 1), (("learner.prompts=0",), 1)]
+)
+def test_targets_weigh_more_only_beside_sampled_groups(model, tmp_path, options, weight):
+    recipe = plan_episodes(model, [], *options, tools=save_schemas(tmp_path, RING))
+    assert recipe.learner.supervised_weight == weight
 
 
 def test_an_action_after_a_failed_search_is_wrong(model, tmp_path):
