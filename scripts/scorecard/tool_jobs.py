@@ -29,8 +29,6 @@ CONTROLS = {
     "a program's wording": ("tasks.rows.writer=",),
     "frozen proposer": ("selfplay.weight=0",),
     "no GRPO": ("learner.prompts=0",),
-    "no penalty on replies": ("selfplay.reply_kl=0",),
-    **WHOLE_CHANGE,
     "local reward": ("reward=local",),
     "isolated": ("strategy=isolated",),
     POOLED: ("agents=1", "learner.steps=8"),
