@@ -14,10 +14,7 @@ from scripts.convert_assistant import SLOTS, TEST_ROWS, read_requests
 from scripts.measure import ROOT
 from scripts.scorecard.records import POOLED, write_rows
 
-HOME_PROMPT = (
-    "You control a home. Targets: Kitchen, Living Room, Bedroom, Garage, Office, Guest Room, First Floor, Upstairs, "
-    "Bedroom Lamp, Garage Light, Play Corner, Ceiling Fan, TV, Speaker, Office Thermostat."
-)
+HOME_PROMPT = (ROOT / "examples/home/system.txt").read_text(encoding="utf-8").strip()
 APPS_PROMPT = (
     "Never guess an id. First call the find tool with the name, then the action with the id that it returns."
 )
