@@ -82,7 +82,7 @@ def _contains(words: Sequence[str], phrase: object) -> bool:
 
 def _check_numbers(text: str, words: Sequence[str], draft: Draft) -> str:
     """Require each number once. One of several must stand near its parameter's name."""
-    details = [one for one in draft.details if type(one.value) in (int, float)]
+    details = draft.list_numbers()
     stated = [one for one in words if one[0].isdecimal()]
     for name, value, _ in details:
         number = str(abs(value))

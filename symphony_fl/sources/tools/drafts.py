@@ -66,6 +66,10 @@ class Draft:
     only_reads: bool = False
     required: Container[str] = ()
 
+    def list_numbers(self) -> list[Detail]:
+        """Return the details that are numbers, without truth values."""
+        return [one for one in self.details if type(one.value) in (int, float)]
+
     def format_plainly(self) -> str:
         """Return a program's wording."""
         details = " and ".join(f"{' '.join(split_name(name))} {value}" for name, value, _ in self.details)

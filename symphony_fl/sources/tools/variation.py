@@ -125,7 +125,7 @@ def _insert_direction(words: list[str], draft: Draft, is_faithful: Check, rng: r
     """Turn "set it to 5" into "lower it to 5" or "set it down to 5", which still name a level."""
     if find_concepts(*words) & (RELATIVE | DIRECTIONS.keys()):
         return words
-    levels = {str(one.value) for one in draft.details if type(one.value) in (int, float)}
+    levels = {str(one.value) for one in draft.list_numbers()}
     for index, word in enumerate(words[:-1]):
         if word == "to" and levels.intersection(split_words(words[index + 1])):
             verb = next(
@@ -141,7 +141,7 @@ def _insert_direction(words: list[str], draft: Draft, is_faithful: Check, rng: r
 
 def _find_bound(draft: Draft, signature: Signature) -> tuple[float, tuple[str, ...]] | None:
     """Return the level that a draft sets and the words for it, if it is a bound of its parameter."""
-    levels = [one for one in draft.details if type(one.value) in (int, float)]
+    levels = draft.list_numbers()
     if not sets_value(draft) or len(levels) != 1:
         return None
     name, level, _ = levels[0]
