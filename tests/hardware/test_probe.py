@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from importlib.metadata import version
 
 import pytest
 import torch
@@ -63,7 +64,9 @@ def test_a_missing_accelerator_is_rejected_up_front(tmp_path, capsys):
 def test_doctor_checks_a_step(capsys):
     assert main(["doctor", "--device", "cpu"]) == 0
     output = capsys.readouterr().out
-    assert f"torch {torch.__version__}" in output and "SmolLM2-135M" in output and output.count("  ok  ") == 3
+    assert f"torch {version('torch')}," in output
+    assert "SmolLM2-135M" in output
+    assert output.count("  ok  ") == 3
 
 
 @pytest.mark.parametrize(
