@@ -163,7 +163,6 @@ def _write_questions(rows: list[dict[str, str]], file: Path) -> Path:
     return write_rows(sorted(rows, key=lambda row: crc32(row["question"].strip().encode())), file)
 
 
-RELEASED_SQL = ("tasks.rows.linking=auto", "tasks.rows.grammar=composed", "learner.prompts=2")
 ALONE = (
     "agents=2",
     "cohorts.models=[]",
@@ -251,7 +250,6 @@ JOBS = {
         partial(prepare_granite, prepare_defog),
         alternative=PLAIN_GRANITE,
     ),
-    "wikisql-0.4": Job("One table, release 0.4", "wikisql", prepare_wikisql, {}, RELEASED_SQL, None),
     "assistant": Job(
         "Requests that need two tools",
         "snips",
