@@ -131,9 +131,9 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
     train = costs.train
     beams = max(1, recipe.tasks.rows[0].candidates)
 
-    def evaluate(rows: int, lengths: Costs = costs) -> float:
+    def evaluate(rows: int, lengths: Costs = costs, *, is_start: bool = False) -> float:
         """Return the wall-clock seconds to evaluate every distinct adapter on this many rows."""
-        shares_adapter = recipe.strategy.name != "isolated" and not recipe.asynchronous
+        shares_adapter = is_start or (recipe.strategy.name != "isolated" and not recipe.asynchronous)
         copies = 1 if shares_adapter and not on_devices else recipe.agents
         return copies * 2 * lengths.sample(rows / 2, beams) / workers if rows else 0.0
 
@@ -148,7 +148,8 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
     if getattr(learner, "supervise", "") == "unsolved":
         agent += learner.steps * sample(supervised)
     held_out = len(held_out_tasks(recipe))
-    fixed = START_SECONDS + 2 * evaluate(held_out) + recipe.has_targets * evaluate(min(held_out, LOSS_ROWS))
+    fixed = START_SECONDS + evaluate(held_out, is_start=True) + evaluate(held_out)
+    fixed += recipe.has_targets * evaluate(min(held_out, LOSS_ROWS))
     fixed += bool(recipe.privacy.whiten) * WHITENING_ROWS * sample(1) + recipe.privacy.warm_start * train(
         WARM_BATCH
     )
@@ -165,7 +166,8 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
     if beams > 1:  # an untrained model's search rarely ends before the token limit
         first = rows + held_out
         limit = learner.max_new_tokens
-        fixed += evaluate(first, costs._replace(completion=limit, longest=limit)) - evaluate(first)
+        longest = costs._replace(completion=limit, longest=limit)
+        fixed += evaluate(first, longest, is_start=True) - evaluate(first, is_start=True)
     return Durations(
         fixed,
         -(-recipe.agents // workers) * (agent + MESSAGE_SECONDS),

@@ -5,7 +5,8 @@ import json
 import pytest
 
 from symphony_fl.config.recipe import RecipeError, load_recipe
-from symphony_fl.training.duration import Durations
+from symphony_fl.learning.model.text_model import load_text_model
+from symphony_fl.training.duration import START_SECONDS, Durations, estimate_durations
 from symphony_fl.training.plan import TrainRequest, plan_training, save_recipe
 
 
@@ -81,12 +82,18 @@ def test_conflicting_lengths_are_rejected(size, length, overrides, message):
 
 
 def test_the_estimate_grows_with_the_work(plan, write_tickets):
-    from symphony_fl.learning.model.text_model import load_text_model
-    from symphony_fl.training.duration import estimate_durations
-
     recipes = [plan(write_tickets(), f"learner.steps={steps}") for steps in (1, 30)]
     short, long = (estimate_durations(recipe, load_text_model(recipe.model.name)) for recipe in recipes)
     assert short.round < long.round and short.fixed == long.fixed and short.validation > 0
+
+
+def test_the_estimate_counts_the_start_of_isolated_agents_once(plan, write_tickets):
+    recipes = [plan(write_tickets(), "agents=4", *more) for more in ([], ["strategy=isolated"])]
+    gossip, isolated = (
+        estimate_durations(recipe, load_text_model(recipe.model.name)).fixed - START_SECONDS
+        for recipe in recipes
+    )
+    assert gossip < isolated < 3.5 * gossip
 
 
 @pytest.mark.parametrize("answer", ["7", r"\frac{1}{2}"])
