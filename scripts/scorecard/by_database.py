@@ -41,9 +41,10 @@ def describe_questions(recipe: Recipe) -> Record:
     tasks = build_row_skill(recipe, rows).test_tasks()
     queries = [" ".join(task.answer.lower().split()) for task in tasks]
     record = {"clusters": list(map(queries.index, queries))}
-    databases = [task.example.columns["database"] for task in tasks if task.example]
-    if recipe.strategy.name == "isolated" and set(databases) <= set(rows.files):
-        record["owners"] = list(map(rows.files.index, databases))
+    databases = [Path(task.example.columns["database"]).resolve() for task in tasks if task.example]
+    files = [Path(file).resolve() for file in rows.files]
+    if recipe.strategy.name == "isolated" and set(databases) <= set(files):
+        record["owners"] = list(map(files.index, databases))
     return record
 
 

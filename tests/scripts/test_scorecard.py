@@ -20,7 +20,7 @@ from scripts.scorecard.by_database import describe_questions, plan_pooled
 from scripts.scorecard.cpu_time import CpuMeter, measure_cpu
 from scripts.scorecard.jobs import JOBS, Job
 from scripts.scorecard.page import draw_figure, render_page
-from scripts.scorecard.records import DEFAULTS, read_records
+from scripts.scorecard.records import DEFAULTS, read_records, write_rows
 from scripts.scorecard.runs import prepare_job, run_alternative, run_job, select_settings, write_share
 from symphony_fl.build.components import held_out_tasks
 from symphony_fl.config.options import Recipe
@@ -186,6 +186,16 @@ def test_a_pooled_learner_has_every_database_and_answers_the_test_first(tmp_path
     assert recipe.skills_of(0) == ["north", "east"]
     assert [task.answer for task in held_out_tasks(recipe)] == [*queries, queries[0]]
     assert describe_questions(recipe) == {"clusters": [0, 1, 0, 3]}
+
+
+def test_a_question_finds_its_agent_through_a_linked_folder(tmp_path):
+    (linked := tmp_path / "linked").symlink_to(tmp_path)
+    files = [str(shutil.copy(DATA / "shop.sqlite", linked / name)) for name in ("north.db", "east.db")]
+    rows = [{"question": "Which?", "sql": "SELECT name FROM products", "database": file} for file in files]
+    test = write_rows(reversed(rows), tmp_path / "test.jsonl")
+    model = save_chat_model(tmp_path / "model", "smollm2")
+    request = TrainRequest(files, model, rows={"test": str(test)}, overrides=["strategy=isolated"])
+    assert describe_questions(plan_training(request, lambda line: None))["owners"] == [1, 0]
 
 
 def test_spider_is_read_as_published(tmp_path):
