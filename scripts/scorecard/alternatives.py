@@ -25,6 +25,7 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.resources import Resources
 from symphony_fl.learning.executors.sql import Database
 from symphony_fl.learning.memory.episodes import SOLVED
+from symphony_fl.learning.rl.rewards import score_completions
 from symphony_fl.learning.skills import Task
 from symphony_fl.sources.databases.names import quote_name
 from symphony_fl.storage.folders import write_json
@@ -77,13 +78,17 @@ def answer_untrained(model: str, arguments: dict[str, Any], overrides: Sequence[
     return _answer_rows(recipe, held_out_tasks(recipe), arguments["test"])
 
 
-def write_plain_sql(model: str, arguments: dict[str, Any]) -> Record:
-    """Answer all test rows with a base model that sees the CREATE statements: greedily, without joins or a vote."""
+def write_plain_sql(model: str, arguments: dict[str, Any], *, is_lower_case: bool = False) -> Record:
+    """Answer all test rows with a base model that sees the CREATE statements: greedily, without joins or a vote.
+
+    If the cells are in lower case, so are the questions and the scored queries, since the model cannot know that.
+    """
     recipe = _plan_job(model, arguments, PLAIN_SQL)
-    return _answer_rows(recipe, list(map(_show_statements, held_out_tasks(recipe))), arguments["test"])
+    tasks = [_show_statements(task, is_lower_case) for task in held_out_tasks(recipe)]
+    return _answer_rows(recipe, tasks, arguments["test"], is_lower_case=is_lower_case)
 
 
-def _show_statements(task: Task) -> Task:
+def _show_statements(task: Task, is_lower_case: bool) -> Task:
     assert task.example is not None
     row = task.example.columns
     with closing(Database.from_file(Path(row["database"])).connect()) as connection:
@@ -92,7 +97,11 @@ def _show_statements(task: Task) -> Task:
         tables = [(name, sql) for name, sql in tables if f" {quote_name(name)}(" in task.prompt]
     statements = "\n".join(" ".join(sql.split()) for _, sql in tables)
     instruction = "Write one SQLite query that answers the question. Reply with the query only."
-    return replace(task, prompt=f"{statements}\n\n{instruction}\nQuestion: {row['question']}")
+    question = row["question"]
+    if is_lower_case:
+        instruction += " Write all values in lower case."
+        question = question.lower()
+    return replace(task, prompt=f"{statements}\n\n{instruction}\nQuestion: {question}")
 
 
 def _plan_job(model: str, arguments: dict[str, Any], overrides: Sequence[str] = ()) -> Recipe:
@@ -106,7 +115,7 @@ def _plan_job(model: str, arguments: dict[str, Any], overrides: Sequence[str] = 
     return plan_training(request, lambda line: None)
 
 
-def _answer_rows(recipe: Recipe, tasks: Sequence[Task], test: Path) -> Record:
+def _answer_rows(recipe: Recipe, tasks: Sequence[Task], test: Path, *, is_lower_case: bool = False) -> Record:
     """Answer without training. An interrupted call resumes from scores that are stored next to the test file."""
     policy = recipe_policy(recipe, resources=Resources(at_once=1))  # no other agent shares the machine
     policy.set(policy.initial(0))
@@ -115,10 +124,15 @@ def _answer_rows(recipe: Recipe, tasks: Sequence[Task], test: Path) -> Record:
     for start in range(len(scores), len(tasks), REPORT_EVERY):
         part = tasks[start : start + REPORT_EVERY]
         answers = answer_tasks(policy, recipe, part, recipe.learner.max_new_tokens)
-        scores += answers.scores
+        if is_lower_case:
+            texts = {index: answer.text for index, answer in answers.by_index.items()}
+            queries = [texts.get(index, "").lower() for index in range(len(part))]
+            scores += score_completions(part, queries)[1].tolist()
+        else:
+            scores += answers.scores
         write_json(progress, scores)
-        for task, answer in answers.list_rows():
-            print(f"{answer.score:.2f} {task.prompt[-100:]!r}: {answer.text!r}")
+        for index, answer in sorted(answers.by_index.items()):
+            print(f"{scores[start + index]:.2f} {part[index].prompt[-100:]!r}: {answer.text!r}")
         print(f"{len(scores)} of {len(tasks)} rows are answered", flush=True)
     progress.unlink()
     return _record_outcomes(score >= SOLVED for score in scores)

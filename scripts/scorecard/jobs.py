@@ -57,6 +57,7 @@ RIDGE_HEAD = Alternative("ridge head on MiniLM", classify_linearly)
 LINEAR_TAGGER = Alternative("linear tagger", tag_linearly)
 UNTRAINED = Alternative("untrained Granite-350M", partial(answer_untrained, GRANITE))
 PLAIN_GRANITE = Alternative("untrained Granite-350M, one plain query", partial(write_plain_sql, GRANITE))
+LOWER_CASE_GRANITE = PLAIN_GRANITE._replace(score=partial(write_plain_sql, GRANITE, is_lower_case=True))
 INSTRUCTED_GRANITE = Alternative(
     "untrained Granite-350M, told to search first",
     partial(answer_untrained, GRANITE, overrides=(f"tasks.system={APPS_PROMPT}",)),
@@ -230,7 +231,7 @@ JOBS = {
         {"only the format is rewarded": FORMAT_ONLY},
         alternative=None,
     ),
-    "wikisql": Job("Questions about one table", "wikisql", prepare_wikisql, alternative=PLAIN_GRANITE),
+    "wikisql": Job("Questions about one table", "wikisql", prepare_wikisql, alternative=LOWER_CASE_GRANITE),
     "spider": Job(
         "Questions about several tables",
         "spider",

@@ -15,7 +15,7 @@ from chat_models import save_chat_model
 from random_models import save_random_model
 
 from scripts.measure import ROOT
-from scripts.scorecard.alternatives import answer_untrained, tag_linearly
+from scripts.scorecard.alternatives import answer_untrained, tag_linearly, write_plain_sql
 from scripts.scorecard.by_database import describe_questions, plan_pooled
 from scripts.scorecard.cpu_time import CpuMeter, measure_cpu
 from scripts.scorecard.jobs import JOBS, Job
@@ -252,6 +252,14 @@ def test_an_untrained_model_is_scored_in_the_order_of_the_test_file(tmp_path, mo
     (tmp_path / "test.scores.json").write_text("[0, 1, 0]")  # of an interrupted call
     assert answer_untrained(model, arguments) == {"after": ["0101"]}
     assert answer_untrained(model, arguments) == {"after": ["1011"]}
+
+
+def test_the_plain_query_for_cells_in_lower_case_is_asked_in_lower_case(tmp_path, capsys):
+    rows = [{"question": "Who lives in Lyon?", "sql": "SELECT name FROM customers"}]
+    arguments = {"data": DATA / "shop.sqlite", "test": write_rows(rows, tmp_path / "test.jsonl")}
+    model = save_chat_model(tmp_path / "model", "smollm2")
+    assert write_plain_sql(model, arguments, is_lower_case=True) == {"after": ["0"]}
+    assert "Question: who lives in lyon?" in capsys.readouterr().out
 
 
 def test_missing_data_is_named(tmp_path):
