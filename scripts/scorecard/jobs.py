@@ -20,7 +20,6 @@ from scripts.scorecard.tool_jobs import (
     APPS_PROMPT,
     CONTROLS,
     HOME_PROMPT,
-    WHOLE_CHANGE,
     prepare_apps,
     prepare_home,
 )
@@ -271,7 +270,6 @@ JOBS = {
         "Chains of two tools, no tasks",
         "snips",
         partial(prepare_granite, prepare_apps),
-        WHOLE_CHANGE,
         options=(f"tasks.system={APPS_PROMPT}",),
         alternative=None,
         is_by_tool=True,

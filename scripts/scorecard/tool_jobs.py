@@ -21,7 +21,6 @@ APPS_PROMPT = (
 UNRELATED_ROWS = 40  # from each of two datasets
 LISTED_NAMES = 300  # per app
 _SPARSE = ("learner.optimizer=whitened", "exchange.selection=topk")
-WHOLE_CHANGE = {"no interpolation": ("learner.interpolation=1",)}
 CONTROLS = {
     "a program's wording": ("tasks.rows.writer=",),
     "frozen proposer": ("selfplay.weight=0",),
