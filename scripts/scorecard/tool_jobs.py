@@ -27,6 +27,7 @@ CONTROLS = {
     "no GRPO": ("learner.prompts=0",),
     "local reward": ("reward=local",),
     "isolated": ("strategy=isolated",),
+    "isolated, at gossip's rate": ("strategy=isolated", "learner.learning_rate=0.0002"),
     POOLED: ("agents=1", "learner.steps=8"),
     "1.2% of the signs": (*_SPARSE, "exchange.selection.density=0.012"),
     "4 rounds of 6 steps, 4% of the signs": (
