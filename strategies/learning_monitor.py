@@ -19,6 +19,7 @@ from symphony_fl.tracking.tracker import Tracker
 ACCURACY_DROP = 0.05  # below the best so far; causes a warning
 MAX_TRUNCATED = 0.3  # share of a round's completions
 MAX_DEGENERATE = 0.4  # share of the evaluated completions
+MIN_WRITTEN = 0.5  # share of a round's requests for tools that a model wrote
 SHOWN_COMPLETIONS = 2
 REWARD_PREFIXES = ("reward_function/", "reward_metric/")  # `symphony_fl/learning/skills/reward_functions.py`
 _SIGNS = {
@@ -78,6 +79,12 @@ class LearningMonitor:
             )
         if metrics.get("proposals/accepted") == 0:
             self.warn_once("labels", f"note: no proposal passed the label check in round {round}")
+        if (written := metrics.get("proposals/written", 1.0)) < MIN_WRITTEN:
+            self.warn_once(
+                "wording",
+                f"warning: a program worded {1 - written:.0%} of the requests in round {round}, so the model may "
+                "learn to call tools only for that wording; name a stronger model with --writer, and test with --test",
+            )
         if metrics.get("selfplay/share", 1.0) < 1:
             self.warn_once(
                 "gate", f"note: the validation score fell, so self-play's share shrinks from round {round}"

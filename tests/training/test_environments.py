@@ -201,6 +201,14 @@ def test_an_unsolved_kind_and_a_time_out_are_reported(tmp_path, caplog):
     assert "failed" not in caplog.text and "'track'" not in caplog.text
 
 
+def test_requests_that_a_program_mostly_worded_are_reported(tmp_path, caplog):
+    monitor = LearningMonitor(History(tmp_path / "history.jsonl"), None)
+    monitor.check_round(1, {"proposals/written": 0.9})
+    assert not caplog.text
+    monitor.check_round(2, {"proposals/written": 0.25})
+    assert "a program worded 75% of the requests in round 2" in caplog.text
+
+
 def test_a_device_runs_only_its_owners_code(model, tmp_path):
     request = TrainRequest(
         [], model, 2, rows={"env": SHOP}, overrides=["tasks.rows.generated_tasks=60"], on_devices=True
