@@ -23,6 +23,7 @@ LISTED_NAMES = 300  # per app
 _SPARSE = ("learner.optimizer=whitened", "exchange.selection=topk")
 CONTROLS = {
     "a program's wording": ("tasks.rows.writer=",),
+    "a program's wording, only calls": ("tasks.rows.writer=", "selfplay.unserved=0", "selfplay.incomplete=0"),
     "frozen proposer": ("selfplay.weight=0",),
     "no GRPO": ("learner.prompts=0",),
     "local reward": ("reward=local",),
