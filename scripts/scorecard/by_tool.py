@@ -60,9 +60,9 @@ def estimate_margin(record: Record, values: np.ndarray) -> float:
 def summarize_runs(runs: list[Record]) -> tuple[float, float, tuple[float, float]]:
     """Return the mean over seeds and tools before and after training, and the span of the seeds' 95% intervals."""
     first = runs[0]
-    before = [fmean(average_tools(first, one).values()) for one in read_scores(runs, "before").values()]
+    before = [_average(first, one) for one in read_scores(runs, "before").values()]
     scores = read_scores(runs, "after").values()
-    after = np.array([fmean(average_tools(first, one).values()) for one in scores])
+    after = np.array([_average(first, one) for one in scores])
     margins = np.array([estimate_margin(first, one) for one in scores])
     return fmean(before), fmean(after), (min(after - margins), min(1.0, max(after + margins)))
 
@@ -72,16 +72,24 @@ def render_row(label: str, run: Record, default: Record | None) -> str:
     seed = run["seed"]
     before = read_scores([run], "before")[seed]
     after = read_scores([run], "after")[seed]
+    by_tool = sorted(average_tools(run, after).values())
+    score = f"{fmean(by_tool):.3f}"
+    has_holders = 1 < len(run["held"]) == len(run["after"])
+    if has_holders:
+        own = _score_rows(run, is_held=True)
+        others = _score_rows(run, is_held=False)
+        score += f"; own {_average(run, own):.2f}, others {_average(run, others):.2f}"
     difference = ""
     if default:
-        gain = 100 * (after - (before if run["arm"] == DEFAULTS else read_scores([default], "after")[seed]))
-        difference = f"{fmean(average_tools(run, gain).values()):+.1f} ± {estimate_margin(run, gain):.1f}"
-    by_tool = sorted(average_tools(run, after).values())
+        reference = before if run["arm"] == DEFAULTS else read_scores([default], "after")[seed]
+        difference = _describe_gain(run, after - reference)
+        if has_holders:
+            difference += f"; own {_describe_gain(run, own - reference)}"
     unrelated = np.array(run["tools"]) == ""
     cells = (
         label,
-        f"{fmean(average_tools(run, before).values()):.3f}",
-        f"{fmean(by_tool):.3f}{_describe_holders(run)}",
+        f"{_average(run, before):.3f}",
+        score,
         difference,
         f"{fmean(by_tool[:WEAKEST]):.2f}",
         f"{1 - before[unrelated].mean():.2f} to {1 - after[unrelated].mean():.2f}" if unrelated.any() else "",
@@ -92,12 +100,16 @@ def render_row(label: str, run: Record, default: Record | None) -> str:
     return f"| {' | '.join(cells)} |"
 
 
-def _describe_holders(run: Record) -> str:
-    """Return the scores on an agent's own tools and on the others, if each agent has its own adapter."""
-    if len(run["held"]) == 1 or len(run["after"]) != len(run["held"]):
-        return ""
-    scores: dict[bool, list[float]] = {True: [], False: []}
-    for bits, held in zip(run["after"], run["held"], strict=True):
-        for tool, score in average_tools(run, np.array(list(map(int, bits)))).items():
-            scores[tool in held].append(score)
-    return f"; own {fmean(scores[True]):.2f}, others {fmean(scores[False]):.2f}"
+def _average(run: Record, scores: np.ndarray) -> float:
+    return fmean(average_tools(run, scores).values())
+
+
+def _describe_gain(run: Record, gains: np.ndarray) -> str:
+    return f"{100 * _average(run, gains):+.1f} ± {100 * estimate_margin(run, gains):.1f}"
+
+
+def _score_rows(run: Record, *, is_held: bool) -> np.ndarray:
+    """Return each row's mean score over the agents that hold its tool, or over those that do not."""
+    solved = np.array([list(map(int, bits)) for bits in run["after"]])
+    counted = np.array([np.isin(run["tools"], held) == is_held for held in run["held"]])
+    return cast(np.ndarray, (solved * counted).sum(axis=0) / counted.sum(axis=0).clip(min=1))

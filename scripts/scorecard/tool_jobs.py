@@ -27,6 +27,8 @@ CONTROLS = {
     "frozen proposer": ("selfplay.weight=0",),
     "no GRPO": ("learner.prompts=0",),
     "local reward": ("reward=local",),
+    "more GRPO, targets only after failures": ("learner.prompts=8", "learner.supervise=unsolved"),
+    "stronger proposer and shared reward": ("selfplay.weight=2", "reward.weight=1", "reward.window=2"),
     "isolated": ("strategy=isolated",),
     "isolated, at gossip's rate": ("strategy=isolated", "learner.learning_rate=0.0002"),
     POOLED: ("agents=1", "learner.steps=8"),

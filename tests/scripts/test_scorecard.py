@@ -310,7 +310,7 @@ def test_tools_count_equally_and_unrelated_rows_stand_apart():
     run |= {"before": ["00000"], "after": ["11101"]}
     page = render_page([run, run | {"arm": "isolated", "after": ["11100", "00010"]}])
     assert "| 0.000 | 0.500 | +50.0 ± 0.0 | 0.50 | 1.00 to 0.00 |" in page
-    assert "0.500; own 1.00, others 0.00 | +0.0" in page
+    assert "0.500; own 1.00, others 0.00 | +0.0 ± 0.0; own +50.0 ± 0.0 |" in page
     assert "no GRPO | 0.000 | 0.500 |  |" in render_page([run, run | {"arm": "no GRPO", "seed": 1}])
 
 
