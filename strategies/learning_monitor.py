@@ -161,12 +161,14 @@ class LearningMonitor:
     def _check_episodes(self, round: int, metrics: Mapping[str, float]) -> None:
         """Warn about an unsolved kind of task, any time-out, and frequent failed calls, cuts and missing replies."""
         self._has_episodes |= "sampled/turns" in metrics
+        # Written requests have targets instead of exploration.
+        advice = "train longer" if "proposals/written" in metrics else "train longer or raise learner.explore"
         for key, score in metrics.items() if self._has_episodes else ():
             if (kind := key.removeprefix("accuracy_field/")) != key and not score:
                 self.warn_once(
                     key,
                     f"warning: no held-out task of the kind {kind!r} was solved after round {round}; read the "
-                    "episodes, and train longer or raise learner.explore",
+                    f"episodes, and {advice}",
                 )
         findings = {f"ended_{name}": f"episodes in round {round} {text}" for name, text in ENDINGS.items()}
         findings["failed_calls"] = (

@@ -314,7 +314,8 @@ class Recorder:
                 "train",
                 ("reward/local", "drift", "similarity", "staleness", "zero_advantage", "supervised/loss"),
             ),
-            ("train", ("loss", "proposals/accepted", "proposals/effective", "selfplay/share")),
+            ("train", ("loss", "selfplay/share")),
+            ("train", ("proposals/accepted", "proposals/effective", "proposals/written")),
             ("evaluate", ("accuracy/mean", "drift", "reward/held_out", "reward/clipped")),
         ):
             for name in names:

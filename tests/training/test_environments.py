@@ -209,6 +209,14 @@ def test_requests_that_a_program_mostly_worded_are_reported(tmp_path, caplog):
     assert "a program worded 75% of the requests in round 2" in caplog.text
 
 
+@pytest.mark.parametrize(("metrics", "may_explore"), [({}, True), ({"proposals/written": 1.0}, False)])
+def test_exploration_is_advised_only_where_it_applies(tmp_path, caplog, metrics, may_explore):
+    monitor = LearningMonitor(History(tmp_path / "history.jsonl"), None)
+    monitor.check_round(1, {"sampled/turns": 3, "accuracy_field/cancel": 0.0} | metrics)
+    assert "train longer" in caplog.text
+    assert ("learner.explore" in caplog.text) == may_explore
+
+
 def test_a_device_runs_only_its_owners_code(model, tmp_path):
     request = TrainRequest(
         [], model, 2, rows={"env": SHOP}, overrides=["tasks.rows.generated_tasks=60"], on_devices=True

@@ -302,13 +302,14 @@ def test_the_example_home_is_surveyed_within_its_permissions(tmp_path):
 
 
 @pytest.mark.integration
-def test_a_run_reports_its_requests_and_exports(model, tmp_path):
+def test_a_run_reports_its_requests_and_exports(model, tmp_path, caplog):
     tools = save_schemas(tmp_path, [{"type": "function", "function": RING}])
     options = *SMALL, "rounds=2", "tracking.plots=false", f"tracking.uri={empty_store(tmp_path)}"
     result = play(plan_episodes(model, [], *options, agents=2, tools=tools), run := tmp_path / "run")
     assert "own requests" in result["scope"]
     assert "ring" in result["fields"]
     assert result["fields_before"] == {"ring": 0.0}
+    assert "a program worded" in caplog.text
     assert main(["report", "--run", str(run)]) == 0
     page = (run / "report.html").read_text()
     assert all(
