@@ -68,8 +68,8 @@ def write_share(table: Path, seed: int, file: Path) -> Path:
     return write_rows(random.Random(seed).sample(rows, len(rows) // AGENTS), file)
 
 
-def _list_overrides(name: str, arm: str, records: list[Record]) -> list[str]:
-    """Return the options of an arm. A control gets the defaults' rounds and batch."""
+def list_overrides(name: str, arm: str, records: list[Record]) -> list[str]:
+    """Return the options of an arm. A control gets the defaults' rounds, batch and float32 products."""
     job = JOBS[name]
     if arm == DEFAULTS:
         return list(job.options)
@@ -79,6 +79,8 @@ def _list_overrides(name: str, arm: str, records: list[Record]) -> list[str]:
     overrides = [*job.options, f"rounds={first['rounds']}", *job.arms[arm]]
     if "privacy" in first["settings"]:  # its batch fills the time
         overrides.append(f"learner.supervised={first['settings']['learner']['supervised']}")
+    if first.get("autocast") is False:
+        overrides.append("model.autocast=false")
     return overrides
 
 
@@ -89,7 +91,7 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
     cpu_file = folder.with_name(f"{folder.name}.cpu")
     commit = name_commit()
     if not (folder / "recipe.json").exists():
-        overrides = _list_overrides(name, arm, records)
+        overrides = list_overrides(name, arm, records)
         arguments = prepare_job(name, data, work)
         if arm == SINGLE:
             arguments["data"] = write_share(arguments["data"], seed, work / name / f"share-{seed}.jsonl")

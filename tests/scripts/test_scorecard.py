@@ -21,7 +21,14 @@ from scripts.scorecard.cpu_time import CpuMeter, measure_cpu
 from scripts.scorecard.jobs import JOBS, Job
 from scripts.scorecard.page import draw_figure, render_page
 from scripts.scorecard.records import DEFAULTS, read_records, write_rows
-from scripts.scorecard.runs import prepare_job, run_alternative, run_job, select_settings, write_share
+from scripts.scorecard.runs import (
+    list_overrides,
+    prepare_job,
+    run_alternative,
+    run_job,
+    select_settings,
+    write_share,
+)
 from symphony_fl.build.components import held_out_tasks
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.versions import fill_added_options
@@ -157,6 +164,13 @@ def test_a_control_is_compared_with_the_defaults():
         "| 4 | 0.000 | 0.750 (0.30 to 0.95) | +75.0 ± 49.0" in page
         and "| 0.250 (0.05 to 0.70) | -50.0" in page
     )
+
+
+@pytest.mark.parametrize(("autocast", "added"), [(False, ["model.autocast=false"]), (True, [])])
+def test_a_control_keeps_the_rounds_and_precision_of_the_defaults(autocast, added):
+    run = {"job": "home", "arm": DEFAULTS, "rounds": 7, "autocast": autocast, "settings": {}}
+    expected = [*JOBS["home"].options, "rounds=7", "strategy=isolated", *added]
+    assert list_overrides("home", "isolated", [run]) == expected
 
 
 def test_paraphrases_do_not_narrow_an_interval():
