@@ -64,7 +64,7 @@ if TYPE_CHECKING:
     from symphony_fl.serving.predictor import load as load
     from symphony_fl.training.api import train as train
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 
 install_import_hook()
 
