@@ -16,7 +16,7 @@ from answered import answered
 from fastapi.testclient import TestClient
 from sqlalchemy.exc import OperationalError
 
-from symphony_fl.gateways.access import assertion_of
+from symphony_fl.gateways.access import assertion_of, signing_key
 from symphony_fl.gateways.app import create_app, parts_of
 from symphony_fl.gateways.console import impact
 from symphony_fl.gateways.context import Parts
@@ -278,6 +278,22 @@ def test_the_openai_client_asks_clarifies_and_streams(served: str, parts: Parts)
     long = [{"role": "system", "content": "You are a helpful assistant. " * 200}, *messages * 70]
     again = client.chat.completions.create(model="symphony", messages=long)
     assert again.choices[0].message.content == whole, "what stands before the request is no part of it"
+
+
+@pytest.mark.filterwarnings("error:Passing a key")  # PyJWT 3 rejects a PEM key
+def test_the_agent_card_is_signed_by_the_gateways_key(parts: Parts) -> None:
+    from a2a.utils.signing import InvalidSignaturesError, create_signature_verifier
+    from jwt import PyJWK
+
+    from symphony_fl.gateways.routes.a2a import agent_card
+
+    public_key = PyJWK(signing_key(parts.private_key).as_dict(private=False))
+    verify = create_signature_verifier(lambda kid, _: {parts.access.did: public_key}[kid], ["EdDSA"])
+    card = agent_card(parts, "http://127.0.0.1")
+    verify(card)
+    card.name = "another gateway"
+    with pytest.raises(InvalidSignaturesError):
+        verify(card)
 
 
 def test_the_a2a_client_asks_and_clarifies(served: str, parts: Parts) -> None:

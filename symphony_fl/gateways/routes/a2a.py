@@ -34,15 +34,15 @@ from a2a.types import (
     Task,
 )
 from a2a.utils.signing import ProtectedHeader, create_agent_card_signer
-from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from fastapi import APIRouter, FastAPI, Request, Response
+from jwt import PyJWK
 
 from symphony_fl import __version__
+from symphony_fl.gateways.access import signing_key
 from symphony_fl.gateways.context import Parts, Requester
 from symphony_fl.gateways.problems import Refused
 from symphony_fl.gateways.store import COMPLETED, REJECTED
 from symphony_fl.gateways.views import view_of
-from symphony_fl.identity.did_key import load_private_key
 from symphony_fl.requests.request import Request as Asked
 from symphony_fl.requests.request import RequestError
 from symphony_fl.requests.skill_cards import cards_of
@@ -171,8 +171,8 @@ def agent_card(parts: Parts, url: str) -> AgentCard:
         },
     )
     header = ProtectedHeader(kid=parts.access.did, alg="EdDSA", jku=None, typ="JOSE")
-    pem = load_private_key(parts.private_key).private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    return create_agent_card_signer(pem, header)(card)
+    key = PyJWK(signing_key(parts.private_key).as_dict(private=True))
+    return create_agent_card_signer(key, header)(card)
 
 
 def install(app: FastAPI, parts: Parts, url: str) -> None:
