@@ -52,7 +52,9 @@ python -m scripts.scorecard DATA spider --seed 1 --to build/mine    # one job, w
 make scorecard DATA=DATA    # all runs without a record, into this page
 ```
 
-A default run fills its time limit, so give it the listed number of cores, as with `taskset -c 0`. `DATA` holds:
+A default run fills its time limit, so give it the listed number of cores, as with `taskset -c 0`.
+The processor affects the arithmetic and the planned length, so scores vary between machines, as they do between seeds.
+`DATA` holds:
 
 {datasets}
 """
