@@ -28,6 +28,17 @@ needs_browser = pytest.mark.skipif(CHROMIUM is None, reason="no Chromium here")
 ROLES = ["requester", "reward", "partner"]
 PATIENCE = 120_000  # milliseconds, on busy machines
 SCRIPT = "reverse <img src=x onerror=document.title='taken'> abc"
+# An observer runs before any timer, so the answer precedes every delayed activation of its form.
+ANSWER_AT_ONCE = """
+new MutationObserver((changes, observer) => {
+    const field = document.querySelector("article input[name=answer]");
+    if (field) {
+        observer.disconnect();
+        field.value = "abc";
+        field.form.requestSubmit();
+    }
+}).observe(document.body, {childList: true, subtree: true})
+"""
 
 
 @pytest.fixture(scope="module")
@@ -77,6 +88,18 @@ def test_ask_score_and_compare_by_keyboard_alone(browser: Browser, served: str, 
         page.keyboard.press("Enter")
         page.wait_for_selector("[role=status]")
         assert parts.judging.next_pair(parts.access.did) is None
+
+
+@pytest.mark.integration
+@needs_browser
+def test_answer_submitted_as_its_form_appears_is_kept(browser: Browser, served: str, parts: Parts) -> None:
+    page = _signed_in(browser, served, parts)
+    page.evaluate(ANSWER_AT_ONCE)
+    page.fill("#text", "reverse it")
+    with page.expect_request(lambda request: "answer=abc" in (request.post_data or request.url)) as sent:
+        page.click("form.card button")
+    assert sent.value.method == "POST"
+    playwright.expect(page.locator("article .completed")).to_be_visible()
 
 
 @pytest.mark.integration
