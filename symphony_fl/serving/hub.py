@@ -32,12 +32,12 @@ def check_hub(repository: str) -> None:
 def push(folder: Path, repository: str, *, public: bool) -> str:
     """Upload a folder as one commit, creating the repository if needed, and return the commit's URL.
 
-    `public` applies only to a new repository.
+    `public` makes a new repository public, and allows the upload to one that is public already.
 
     Raises
     ------
     RecipeError
-        The hub rejects the upload, or does not answer.
+        The repository is public although `public` is false, or the hub rejects the upload or does not answer.
     """
     from huggingface_hub import HfApi
     from huggingface_hub.errors import HfHubHTTPError
@@ -46,6 +46,11 @@ def push(folder: Path, repository: str, *, public: bool) -> str:
     api = HfApi()
     try:
         repo = api.create_repo(repository, private=not public, exist_ok=True)
+        if not public and not api.model_info(repo.repo_id).private:
+            raise RecipeError(
+                f"--push-to-hub {repository}: is a public repository; add --public, or name another one; "
+                f"the export remains in {folder}"
+            )
         commit = api.upload_folder(
             repo_id=repo.repo_id, folder_path=folder, commit_message="An agent's adapter, from Symphony-FL"
         )

@@ -39,7 +39,10 @@ class Handler(BaseHTTPRequestHandler):
         pass
 
     def do_GET(self) -> None:
-        self._answer(404, {"error": "not here"})
+        if self.path.partition("?")[0] == "/api/models/ann/solver" and self.server.made:
+            self._answer(200, {"id": "ann/solver", "private": _is_private(self.server.made[0])})
+        else:
+            self._answer(404, {"error": "not here"})
 
     def do_POST(self) -> None:
         self.server.tokens.add(self.headers["authorization"])
@@ -122,6 +125,14 @@ def test_a_folder_arrives_whole_in_a_private_repository(hub: Hub, tmp_path: Path
     assert hub.files == files and hub.tokens == {"Bearer hf_x"}
     _push(hub, folder, public=True)
     assert [_is_private(made) for made in hub.made] == [True, False]
+
+
+def test_an_existing_public_repository_gets_an_upload_only_on_request(hub: Hub, tmp_path: Path) -> None:
+    hub.made.append({"private": False})
+    (tmp_path / "out").mkdir()
+    (tmp_path / "out" / "README.md").write_text("x")
+    assert "is a public repository; add --public" in _push(hub, tmp_path / "out").stderr and not hub.files
+    assert _push(hub, tmp_path / "out", public=True).returncode == 0 and hub.files
 
 
 @pytest.mark.parametrize("hub", [True], indirect=True, ids=["refusing"])
