@@ -28,6 +28,7 @@ from symphony_fl.metrics.history import History
 from symphony_fl.metrics.privacy import summarize_privacy
 from symphony_fl.metrics.regressions import describe_regressions
 from symphony_fl.metrics.validation import read_validation
+from symphony_fl.storage.best_adapter import EXPORTED_ROUND
 from symphony_fl.storage.completions import Completion, read_completions
 from symphony_fl.storage.folders import count_recorded_agents, home_folder, quote_path, write_json
 from symphony_fl.storage.versions import add_version, read_result
@@ -178,6 +179,8 @@ def _summarize_learning(recipe: Recipe, history: History) -> dict[str, Any]:
     ]
     if best := {int(metrics[BEST_ROUND]) for metrics in final if BEST_ROUND in metrics}:
         summary["best_rounds"] = sorted(best)
+    if earlier_exports := _find_earlier_exports(history):
+        summary["exported_rounds"] = {str(agent): round for agent, round in earlier_exports.items()}
     if losses := [metrics["loss/held_out"] for metrics in final if "loss/held_out" in metrics]:
         summary["loss_after"] = fmean(losses)
     for key, name in _START_METRICS.items():
@@ -202,6 +205,12 @@ def _summarize_learning(recipe: Recipe, history: History) -> dict[str, Any]:
         if (start := history.mean("evaluate", f"accuracy_field/{name}", 0).get(0)) is not None:
             summary.setdefault("fields_before", {})[name] = start
     return summary
+
+
+def _find_earlier_exports(history: History) -> dict[int, int]:
+    """Return the round of the exported adapter for each agent whose last adapter scored lower than that one."""
+    final = history.events("evaluate", max(history.rounds("evaluate"), default=0))
+    return {one.agent: int(one.metrics[EXPORTED_ROUND]) for one in final if EXPORTED_ROUND in one.metrics}
 
 
 def _summarize_rows(recipe: Recipe, history: History) -> dict[str, Any]:
@@ -339,8 +348,10 @@ def _publish_partitions(recipe: Recipe, folder: Path, tracker: Tracker) -> None:
 def _publish_adapters(
     recipe: Recipe, folder: Path, roster: Roster, history: History, tracker: Tracker
 ) -> None:
-    """Log each exported adapter in the run directory as an MLflow model, with its provenance and final metrics."""
+    """Log each exported adapter in the run directory as an MLflow model, with its provenance and scores."""
     last = max(history.rounds("train"), default=0)
+    evaluated = max(history.rounds("evaluate"), default=0)
+    earlier = _find_earlier_exports(history)
     for member in roster.members():
         adapter = home_folder(folder, member.agent) / "adapter"
         if adapter.is_dir():  # agents on devices keep theirs
@@ -355,7 +366,7 @@ def _publish_adapters(
             }
             metrics = {
                 f"model/{name}": value
-                for event in history.events("evaluate", max(history.rounds("evaluate"), default=0))
+                for event in history.events("evaluate", earlier.get(member.agent, evaluated))
                 for name, value in event.metrics.items()
                 if event.agent == member.agent and name.startswith(MODEL_METRICS)
             }
@@ -365,10 +376,14 @@ def _publish_adapters(
 def _publish_capabilities(
     recipe: Recipe, folder: Path, roster: Roster, history: History, tracker: Tracker
 ) -> None:
-    """Write each agent's last per-skill scores by did:key to `capabilities.json` and MLflow; skip if any is missing."""
+    """Write the exported adapters' scores by did:key to `capabilities.json` and MLflow; skip if any is missing."""
     dids = {member.agent: member.did for member in roster.members()}
     if len(dids) < count_recorded_agents(folder, recipe.agents):
         return  # a resumed run failed to gather its agents again
     skills = recipe.tasks.skills if recipe.has_scores else ()
     vectors = capability_vectors(history, history.rounds("evaluate")[-1], skills, recipe.tasks.held_out)
+    earlier = _find_earlier_exports(history)
+    for round in set(earlier.values()):
+        scores = capability_vectors(history, round, skills, recipe.tasks.held_out)
+        vectors |= {agent: vector for agent, vector in scores.items() if earlier.get(agent) == round}
     tracker.artifact(write_json(folder / "capabilities.json", by_did(vectors, dids)))

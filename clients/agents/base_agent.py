@@ -45,6 +45,7 @@ class BaseAgent:
         self.recipe = recipe
         self.outboxes = outboxes
         self.policy = recipe_policy(recipe, number)
+        self.policy.base.check_adapter(home.folder / "adapter")  # of a resumed run
         self.initial, self.base = recipe_start(recipe, self.policy, number)  # equal for all agents of a rank
         loaded, self.damage = home.open()  # repaired corruption, until it is reported
         self.founded = loaded is None  # the state directory was empty

@@ -15,7 +15,7 @@ from symphony_fl.config.received import read_plain
 from symphony_fl.edge.control import SELF_PLAY
 from symphony_fl.exchange.flat import Layout
 from symphony_fl.learning.saved_adapter import CONFIG, load_adapter
-from symphony_fl.storage.best_adapter import LAST_ADAPTER
+from symphony_fl.storage.best_adapter import locate_shared_adapter
 from symphony_fl.storage.folders import write_atomically
 
 GAIN = "gain.safetensors"
@@ -24,7 +24,7 @@ SPENT = "idle/spent"  # the state's array with the name of the last result that 
 
 
 def load_earlier_adapter(device: Path, recipe: Recipe, layout: Layout) -> np.ndarray | None:
-    """Return the last adapter of the run that `adapter.start` names, float32 [P]; None if the device has none.
+    """Return the adapter of the run that `adapter.start` names, float32 [P]; None if the device has none.
 
     Raises
     ------
@@ -43,8 +43,7 @@ def load_earlier_adapter(device: Path, recipe: Recipe, layout: Layout) -> np.nda
     for key in ("rank", "alpha", "targets", "layers"):
         if (value := getattr(earlier.adapter, key)) != getattr(recipe.adapter, key):
             raise AgentError(f"{prefix} had adapter.{key} = {value}; set the same")
-    last = home / LAST_ADAPTER  # all devices hold the same, unlike the best one on their own rows
-    return load_adapter(last if (last / CONFIG).is_file() else home / "adapter", layout)
+    return load_adapter(locate_shared_adapter(home, gossips=recipe.gossips), layout)
 
 
 def store_gain(result: Path, gain: np.ndarray | None) -> None:

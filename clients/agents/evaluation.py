@@ -2,10 +2,13 @@
 
 The same answers calibrate the confidence of the agent's answers to requests (`symphony_fl/serving/confidence.py`).
 With validation rows, the best adapter so far is evaluated and exported, so the results describe the exported files.
+Without them, the last adapter is evaluated, and the start is exported instead if it scored higher. The results still
+describe the last adapter then, because a score that was chosen on the held-out tasks would be biased.
 """
 
 from __future__ import annotations
 
+import math
 import shutil
 import time
 from collections import Counter, defaultdict
@@ -18,7 +21,7 @@ from clients.agents.audit import audit_adapter
 from clients.agents.earlier_task import evaluate_earlier_task
 from clients.agents.fair_start import score_likeliest_labels
 from clients.agents.greedy_answers import BATCH as BATCH
-from clients.agents.greedy_answers import Answers, answer_tasks
+from clients.agents.greedy_answers import Answers, answer_tasks, hash_tasks
 from clients.agents.shared_work import open_shared_folder
 from clients.agents.start_sample import answer_failing_sample
 from clients.agents.validation import validate_adapter
@@ -34,24 +37,25 @@ from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.tasks.task_sampler import write_held_out
 from symphony_fl.serving.confidence import write_curve
 from symphony_fl.society.calibration import calibration_error, fit
-from symphony_fl.storage.best_adapter import LAST_ADAPTER, read_best_adapter
+from symphony_fl.storage.best_adapter import EXPORTED_ROUND, LAST_ADAPTER, BestAdapter, read_best_adapter
 from symphony_fl.storage.completions import store_completions
 
 
 def evaluation(
     policy: Policy, recipe: Recipe, number: int, round: int, folder: Path
 ) -> tuple[dict[str, float], str]:
-    """Evaluate agent `number`, and export the evaluated adapter to its state directory `folder`.
+    """Evaluate agent `number`, and export its adapter to its state directory `folder`.
 
     Return the metrics, and a 1 or a 0 for every held-out task. The policy is left with the evaluated adapter. After
     training, `loss/held_out` is the cross-entropy per token of the rows' answers.
     """
     metrics = validate_adapter(policy, recipe, round, folder)
+    is_validated = bool(metrics)
     if round and recipe.tracking.checkpoints:
         _save_checkpoint(policy, folder / "checkpoints", round, recipe.tracking.checkpoints)
     # A peer holds the last adapter, whichever is exported.
     audit = audit_adapter(policy, recipe) if round and not number and recipe.privacy.canaries else {}
-    if metrics and (best := read_best_adapter(folder)) is not None:
+    if round and is_validated and (best := read_best_adapter(folder)) is not None:
         _export_adapter(policy, folder / LAST_ADAPTER)
         policy.set(best.adapter)
     if not (tasks := write_held_out(policy, held_out_tasks(recipe))):  # all rows are protected
@@ -72,7 +76,6 @@ def evaluation(
         if shared is None or not number:  # simulated agents have the same rows
             metrics |= _score_baselines(recipe, tasks)
     metrics |= accuracies | audit | {"seconds/evaluate": time.perf_counter() - start}
-    write_curve(folder, (metrics["confidence/offset"], metrics["confidence/slope"]))
     if sample := answers.sample_completions(round, "test", recipe.tracking.completions):
         store_completions(folder, sample)
     may_stop_early = recipe.tasks.patience or recipe.limits.minutes or recipe.limits.divergence == "stop"
@@ -81,8 +84,36 @@ def evaluation(
         # A device must not load the data or the code that another recipe names.
         if recipe.adapter.start and shared is not None:
             metrics |= evaluate_earlier_task(policy, recipe, round, shared)
-    _export_adapter(policy, folder / "adapter")
-    return metrics, solved
+    curve = metrics["confidence/offset"], metrics["confidence/slope"]
+    # The held-out tasks do not measure the gain from feedback.
+    if is_validated or recipe.feedback.name != "none":
+        _export_adapter(policy, folder / "adapter")
+        write_curve(folder, curve)
+        return metrics, solved
+    score = metrics["accuracy/mean"] if recipe.has_answers else metrics.get("reward/held_out", -math.inf)
+    last = BestAdapter(policy.get(), round, score, hash_tasks(tasks), curve)
+    return metrics | _export_better(policy, last, folder), solved
+
+
+def _export_better(policy: Policy, last: BestAdapter, folder: Path) -> dict[str, float]:
+    """Export the policy's adapter `last`, or the first one evaluated on the same tasks if that scored higher.
+
+    Return the metric `EXPORTED_ROUND` in the second case.
+    """
+    start = read_best_adapter(folder)
+    if start is None or start.rows != last.rows or start.round >= last.round:
+        start = last
+        start.save(folder)
+    if last.criterion >= start.criterion:
+        _export_adapter(policy, folder / "adapter")
+        write_curve(folder, last.curve)
+        shutil.rmtree(folder / LAST_ADAPTER, ignore_errors=True)
+        return {}
+    _export_adapter(policy, folder / LAST_ADAPTER)
+    with policy.holding(start.adapter):
+        _export_adapter(policy, folder / "adapter")
+    write_curve(folder, start.curve)
+    return {EXPORTED_ROUND: float(start.round)}
 
 
 def _score_baselines(recipe: Recipe, tasks: Sequence[Task]) -> dict[str, float]:

@@ -188,6 +188,8 @@ def measure_ollama(options: argparse.Namespace, scratch: Path) -> None:
     if options.converter:
         command = [sys.executable, options.converter, folder, "--outfile", folder / GGUF, "--outtype", "f16"]
         subprocess.run(command, check=True)
+    direct = (folder / GGUF_MODELFILE).read_text().replace(f"FROM ./{GGUF}", "FROM .", 1)
+    (folder / MODELFILE).write_text(direct)  # an export avoids this route where it is unfaithful
     for name in [GGUF_MODELFILE, MODELFILE] if options.converter else [MODELFILE]:
         with serve_ollama(options.ollama, folder / name, scratch) as generate:
             replies = [generate(text) for text, _ in expected]

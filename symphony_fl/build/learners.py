@@ -41,7 +41,7 @@ from symphony_fl.config.versions import dump_stable
 from symphony_fl.exchange.flat import DIGEST_BYTES, digest
 from symphony_fl.learning.memory.memory import Memory
 from symphony_fl.learning.rl.shared_reward import SharedReward
-from symphony_fl.learning.saved_adapter import adapters_in, load_adapter
+from symphony_fl.learning.saved_adapter import adapters_in, load_adapter, read_base_name
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import ProposingSkill, TeachableSkill
 from symphony_fl.registry import builder
@@ -97,6 +97,8 @@ def recipe_start(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.nda
     if recipe.adapter.start:
         policy.initial(recipe.seed)  # initializes the frozen factors
         folders = adapters_in(Path(recipe.adapter.start).expanduser())
+        if read_base_name(folders[0]) == policy.base.source:  # another model would be the user's choice
+            policy.base.check_adapter(folders[0])
         start = np.stack([load_adapter(folder, policy.layout) for folder in folders]).mean(0)
         return start, start_base(policy, start)
     source = find_starting_source(recipe)

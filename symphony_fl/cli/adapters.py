@@ -320,13 +320,15 @@ def export(
         typer.Option(
             "--push-to-hub",
             metavar="NAME",
-            help="Also upload to this Hugging Face repository (private if new).",
+            help="Also upload to this private Hugging Face repository.",
         ),
     ] = None,
-    public: Annotated[bool, typer.Option("--public", help="Make a new repository public.")] = False,
+    public: Annotated[
+        bool, typer.Option("--public", help="Create a public repository, or upload to one.")
+    ] = False,
     device: DeviceFolder = None,
     last: Annotated[
-        bool, typer.Option("--last", help="Export the last adapter instead of the best in validation.")
+        bool, typer.Option("--last", help="Export the last adapter instead of the best one.")
     ] = False,
     merge: Annotated[
         bool, typer.Option("--merge", help="Write a plain Transformers model instead of an adapter.")
@@ -359,7 +361,7 @@ def export(
         _check_agent(source, agent)
     from symphony_fl.serving import export as exporter
     from symphony_fl.serving.finished_run import FinishedRun
-    from symphony_fl.storage.best_adapter import read_best_adapter
+    from symphony_fl.storage.best_adapter import read_exported_round
 
     form = exporter.ExportForm(merge or ollama, ollama, skill, print_note)
     if source is None or is_completed(source):
@@ -367,10 +369,10 @@ def export(
         chosen = loaded_run.agents[agent]
         _announce_model(loaded_run, agent)
         exporter.export(loaded_run, chosen, folder, last=last, form=form)
-        if not last and (best := read_best_adapter(chosen.home)) is not None:
-            print_note(
-                f"exported the best adapter in validation, of round {best.round}; --last gives the last"
-            )
+        if last:
+            print_note("exported the last adapter")
+        elif (best := read_exported_round(chosen.home)) is not None:
+            print_note(f"exported the best adapter, of round {best}; --last gives the last")
     else:
         round = exporter.export_checkpoint(source, agent, folder, last=last, form=form)
         print_note(f"the run has not completed; exported its checkpoint after round {round}")

@@ -30,9 +30,9 @@ from symphony_fl.metrics.statistics import INTERVAL, estimate, paired_by_row
 from symphony_fl.reports.pairing import format_difference
 from symphony_fl.serving.device_run import DeviceRun
 from symphony_fl.serving.evaluation import Answered
-from symphony_fl.serving.finished_run import ADAPTER, FinishedRun
+from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.serving.run_folder import is_completed
-from symphony_fl.storage.best_adapter import LAST_ADAPTER
+from symphony_fl.storage.best_adapter import locate_shared_adapter
 from symphony_fl.storage.checkpoints import read_commit
 from symphony_fl.storage.folders import CONTROL_RUNS, MEMBER, SQLITE, made
 from symphony_fl.tracking.datasets import list_datasets
@@ -121,8 +121,8 @@ def _read_device_settings(recipe: Recipe, device: Path) -> dict[str, object]:
     if resources.devices:
         settings["model.device"] = resources.devices[0]
     if earlier := recipe.adapter.earlier_run:
-        copies = [device / "homes" / earlier / name for name in (LAST_ADAPTER, ADAPTER)]
-        if not (start := next(filter(Path.is_dir, copies), None)):
+        start = locate_shared_adapter(device / "homes" / earlier, gossips=recipe.gossips)
+        if not start.is_dir():
             raise RecipeError(f"--alone: the run continued {earlier!r}, of which this device has no adapter")
         settings["adapter.start"] = start
     return settings

@@ -11,7 +11,7 @@ from symphony_fl.exchange.flat import Layout
 from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.storage.adapter_files import CONFIG, WEIGHTS, adapters_in
 
-__all__ = ["CONFIG", "WEIGHTS", "adapters_in", "load_adapter", "saved_settings"]
+__all__ = ["CONFIG", "WEIGHTS", "adapters_in", "load_adapter", "read_base_name", "saved_settings"]
 
 _DTYPES = {"F16": "<f2", "F32": "<f4", "F64": "<f8"}
 
@@ -20,6 +20,11 @@ def saved_settings(folder: Path) -> tuple[int, float, tuple[str, ...]]:
     """Return the rank, alpha and target modules of the adapter in this folder."""
     saved = json.loads((folder / CONFIG).read_text(encoding="utf-8"))
     return saved["r"], saved["lora_alpha"], tuple(saved["target_modules"])
+
+
+def read_base_name(folder: Path) -> str:
+    """Return the folder or hub name of the model that the adapter in this folder names; empty if it names none."""
+    return str(json.loads((folder / CONFIG).read_bytes()).get("base_model_name_or_path") or "")
 
 
 def load_adapter(folder: Path, layout: Layout) -> np.ndarray:

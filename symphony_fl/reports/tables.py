@@ -163,7 +163,10 @@ def _describe_accuracy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
 
 
 def _describe_best(result: Mapping[str, Any]) -> list[tuple[str, str]]:
-    """Return the summary line with the rounds of the best validated adapters, if the result records them."""
+    """Return the summary line that names the exported adapters, unless they are simply the last ones."""
+    if agents := result.get("exported_rounds"):
+        note = "it scored higher than the last one above, which `symphony export --last` gives"
+        return [("exported", f"the initial adapter of agent {', '.join(agents)}  ({note})")]
     if not (rounds := result.get("best_rounds")):
         return []
     note = "training did not improve validation" if rounds == [0] else "evaluated above, and exported"

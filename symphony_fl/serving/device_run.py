@@ -16,6 +16,7 @@ from symphony_fl.edge.bindings import read_bindings
 from symphony_fl.edge.control import SELF_PLAY
 from symphony_fl.learning.saved_adapter import CONFIG
 from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent
+from symphony_fl.storage.best_adapter import report_initial_adapters
 from symphony_fl.storage.folders import FolderError
 
 
@@ -54,6 +55,7 @@ class DeviceRun(FinishedRun):
         self.resources = replace(read_resources(device), at_once=1)
         set_bindings(read_bindings(device))
         install_sources(self.recipe)
+        report_initial_adapters(self.folder, {0: self.folder})
 
 
 def read_device_recipe(device: Path, run: str) -> Recipe:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -19,21 +19,36 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.config.resources import Resources
 from symphony_fl.data.templates import parse_template
-from symphony_fl.learning.saved_adapter import CONFIG
+from symphony_fl.learning.saved_adapter import CONFIG, WEIGHTS, read_base_name
+from symphony_fl.metrics.history import History
+from symphony_fl.metrics.validation import read_validation_curve
 from symphony_fl.serving.card_code import build_card_code
 from symphony_fl.serving.device_run import DeviceRun
-from symphony_fl.serving.exported import list_load_arguments, write_settings
-from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent
+from symphony_fl.serving.exported import list_load_arguments, omits_joins, write_settings
+from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent, load_policy
+from symphony_fl.serving.measured import HISTORY
 from symphony_fl.serving.merge import save_merged
 from symphony_fl.serving.modelfile import build_modelfile
 from symphony_fl.serving.ollama_route import describe_route, write_modelfiles
 from symphony_fl.serving.tool_export import describe_tool_serving, list_tool_notes
-from symphony_fl.storage.best_adapter import LAST_ADAPTER, read_best_adapter
+from symphony_fl.storage.base_record import BASE_RECORD
+from symphony_fl.storage.best_adapter import LAST_ADAPTER, read_best_adapter, read_exported_round
 from symphony_fl.storage.checkpoints import read_committed_adapter
 from symphony_fl.storage.folders import home_folder
 from symphony_fl.storage.versions import read_result
 
 BASE = "base"  # subdirectory for a local base model
+_ADAPTER_FILES = (CONFIG, WEIGHTS, BASE_RECORD)
+_INDEX = "model.safetensors.index.json"
+# What Transformers reads, and the licence. A model's folder may also hold its owner's data and secrets.
+_MODEL_FILES = (
+    *("config.json", "generation_config.json", "model.safetensors", _INDEX),
+    *("tokenizer.json", "tokenizer_config.json", "special_tokens_map.json", "added_tokens.json"),
+    *("vocab.json", "vocab.txt", "merges.txt", "tekken.json"),
+    *("tokenizer.model", "spiece.model", "sentencepiece.model", "sentencepiece.bpe.model"),
+    *("chat_template.jinja", "chat_template.json", "preprocessor_config.json", "processor_config.json"),
+    *(name + suffix for name in ("LICENSE", "NOTICE") for suffix in ("", ".md", ".txt")),
+)
 _DATABASE_USAGE = """## Usage
 
 The prompt holds the database's tables and the cells that the question names. Symphony-FL builds it and runs the query:
@@ -45,7 +60,8 @@ model = sf.load(".", database="my.sqlite")  # or a folder of tables, or a Postgr
 prediction = model("your question")
 print(prediction.sql, prediction.rows)
 ```
-
+"""
+_DATABASE_PROMPTS = """
 ## Without Symphony-FL
 
 Here the input must be a whole prompt, not a bare question. `model.skill.request("your question").prompt` shows one.
@@ -82,7 +98,7 @@ def export(
 ) -> Path:
     """Export an agent's adapter with a model card to the new directory `folder`, and return that.
 
-    With `last`, a run that used validation exports its last adapter instead of its best one.
+    With `last`, the last adapter is exported even if an earlier one scored higher.
 
     Raises
     ------
@@ -98,11 +114,11 @@ def export(
     source = agent.home / ADAPTER
     if last and (agent.home / LAST_ADAPTER).is_dir():
         source = agent.home / LAST_ADAPTER
-        origin = (
-            f"The last adapter of recipe `{run.recipe.digest}`. The run's scores describe its best adapter."
-        )
+        origin = f"The last adapter of recipe `{run.recipe.digest}`, which may not be the run's best."
+    elif read_exported_round(agent.home) == 0:
+        origin += "\n\nThis is the run's initial adapter, because training lowered the score."
     return _write_export(
-        folder, partial(shutil.copytree, source), run.select_recipe(agent), title, origin, form
+        folder, partial(_copy_files, source, _ADAPTER_FILES), run.select_recipe(agent), title, origin, form
     )
 
 
@@ -111,15 +127,19 @@ def export_checkpoint(
 ) -> int:
     """Export an agent's adapter from an unfinished run to `folder`, and return the adapter's round.
 
-    It is the best trained one by validation; with `last`, or without such an adapter, the last committed one.
+    It is the best one so far; with `last`, or if no trained adapter was found to be worse, the last committed one.
     """
-    recipe = restore_cohort(load_recipe(str(run / "recipe.json")), home_folder(run, agent))
-    adapter, round = read_committed_adapter(home_folder(run, agent))
-    if not last and (best := read_best_adapter(home_folder(run, agent))) is not None and best.round:
+    home = home_folder(run, agent)
+    recipe = restore_cohort(load_recipe(str(run / "recipe.json")), home)
+    adapter, round = read_committed_adapter(home)
+    validated_rounds = read_validation_curve(History(run / HISTORY))
+    is_compared = any(validated_rounds) if validated_rounds else (home / LAST_ADAPTER).is_dir()
+    if not last and is_compared and (best := read_best_adapter(home)) is not None:
         adapter = best.adapter
         round = best.round
     install_sources(recipe)
     policy = recipe_policy(recipe, agent, plan_serving(recipe, Resources(at_once=1)))
+    policy.base.check_adapter(home / ADAPTER)
     policy.initial(recipe.seed)  # draws the frozen factors
     policy.set(adapter)
     origin = f"Checkpoint after round {round} of {recipe.rounds}, recipe `{recipe.digest}`."
@@ -145,7 +165,8 @@ def _write_export(
 ) -> Path:
     """Create `folder` atomically, with the adapter that `save` writes, a model card and the extras of `form`.
 
-    A local base model is copied in. `title` and `origin` are texts of the card. Raises RecipeError if `folder` exists.
+    The files of a local base model are copied in. `title` and `origin` are texts of the card. Raises RecipeError if
+    `folder` exists.
     """
     if folder.exists():
         raise RecipeError(f"--to {folder}: already exists; choose a new directory")
@@ -155,12 +176,13 @@ def _write_export(
     try:
         adapter = staging / ADAPTER if form.merge else staging
         save(adapter)
-        base = json.loads((adapter / CONFIG).read_text(encoding="utf-8"))["base_model_name_or_path"]
+        base = read_base_name(adapter)
         if form.merge:
             save_merged(recipe, adapter, staging, form.report)
             shutil.rmtree(adapter)
         elif Path(base).is_dir():
-            shutil.copytree(base, staging / BASE)
+            load_policy(recipe, adapter, plan_serving(recipe, Resources(at_once=1)))  # checks the base model
+            _copy_files(Path(base), _list_model_files(Path(base)), staging / BASE)
             _set_base(staging, str(folder.absolute() / BASE))  # PEFT resolves it from the working directory
         card = _build_card(recipe, title, origin, BASE if Path(base).is_dir() else base, merged=form.merge)
         write_settings(recipe, staging)
@@ -175,6 +197,24 @@ def _write_export(
     for line in list_tool_notes(recipe, folder) if form.merge and not modelfile else ():
         form.report(line)
     return folder
+
+
+def _list_model_files(model: Path) -> set[str]:
+    """Return the relative paths that may belong to the model in a folder, including the shards of its weights."""
+    shards = json.loads((model / _INDEX).read_bytes())["weight_map"] if (model / _INDEX).is_file() else {}
+    templates = [*model.glob("additional_chat_templates/*.jinja")]
+    weights = [
+        file for file in model.rglob("*.safetensors") if str(file.relative_to(model)) in shards.values()
+    ]
+    return {*_MODEL_FILES, *(str(file.relative_to(model)) for file in templates + weights)}
+
+
+def _copy_files(source: Path, names: Iterable[str], folder: Path) -> None:
+    """Copy those of the named files that exist in `source` to `folder`."""
+    for name in names:
+        if (source / name).is_file():
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copyfile(source / name, folder / name)
 
 
 def _set_base(folder: Path, base: str) -> None:
@@ -226,13 +266,15 @@ def _describe_usage(recipe: Recipe, base: str, *, merged: bool) -> str:
         return _TOOL_USAGE.format(
             arguments=", ".join(f"{key}={value!r}" for key, value in code.items() if value)
         )
+    if omits_joins(recipe):
+        return f"{_DATABASE_USAGE}\nThe model leaves out joins, so its queries run only through `sf.load`.\n"
     code_text = build_card_code(recipe, base, "" if base == BASE else recipe.model.revision, merged=merged)
     templates = "".join(
         f"\nThe template of `{rows.name}` is `{rows.template!r}`: fill in the text from its first field to its last.\n"
         for rows in recipe.tasks.rows
         if rows.template and len(parse_template(rows.template).fields) > 1
     )
-    heading = _DATABASE_USAGE if "database" in arguments else "## Usage\n"
+    heading = _DATABASE_USAGE + _DATABASE_PROMPTS if "database" in arguments else "## Usage\n"
     return f"""{heading}
 Set `folder` to this directory, run the code and call `answer("your input")`. It uses the run's prompts.
 {templates}

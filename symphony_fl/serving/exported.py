@@ -28,6 +28,11 @@ def runs_queries(skill: object) -> bool:
     return isinstance(skill, PromptAnswer) and type(skill).run_answer is not PromptAnswer.run_answer
 
 
+def omits_joins(recipe: Recipe) -> bool:
+    """Return whether a model writes queries in the short form, which runs only after Symphony-FL has completed it."""
+    return any(rows.grammar != "templates" for rows in recipe.tasks.rows)
+
+
 def is_export(folder: Path) -> bool:
     """Return whether a folder holds an adapter or a merged model, instead of a run."""
     return not (folder / "recipe.json").exists() and any(

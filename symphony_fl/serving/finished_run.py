@@ -23,6 +23,7 @@ from symphony_fl.learning.saved_adapter import load_adapter, saved_settings
 from symphony_fl.requests.request import RequestError
 from symphony_fl.serving.measured import HISTORY, Measured, measured
 from symphony_fl.serving.run_folder import ENDED, check_ended
+from symphony_fl.storage.best_adapter import report_initial_adapters
 from symphony_fl.storage.folders import home_folder
 
 ADAPTER = "adapter"  # PEFT directory within an agent's state directory
@@ -82,6 +83,7 @@ class FinishedRun:
         install_sources(self.recipe)
         self._seen = self._read_stamp()
         self._load_agents(measured(folder))
+        report_initial_adapters(folder, {agent.number: agent.home for agent in self.agents})
 
     def renew(self) -> None:
         """Reload the agents of an ongoing run after a new evaluation, replacing the `agents` tuple."""
@@ -166,6 +168,7 @@ def load_policy(recipe: Recipe, adapter: Path, placement: Resources) -> Policy:
     """Load a PEFT folder into the recipe's base model, which is shared within the process, and return the policy.
 
     `placement` sets the device and resource limits. Every kind of adapter is saved as an ordinary LoRA adapter.
+    Raises FolderError if the base model has changed since.
     """
     model = recipe.model
     rank, alpha, _ = saved_settings(adapter)
@@ -183,6 +186,7 @@ def load_policy(recipe: Recipe, adapter: Path, placement: Resources) -> Policy:
         layers=recipe.adapter.layers,
         autocast=uses_autocast(fit_autocast(recipe, placement)),
     )
+    policy.base.check_adapter(adapter)
     policy.set(load_adapter(adapter, policy.layout))
     return policy
 

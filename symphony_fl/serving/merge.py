@@ -9,11 +9,13 @@ import torch
 
 from symphony_fl.config.options import Recipe
 from symphony_fl.errors import get_first_line
-from symphony_fl.learning.model.base_model import _load_on_device, _source
+from symphony_fl.learning.model.base_model import _load_on_device, _source, describe_precision, weights_digest
 from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.model.modules.quantization import dequantize
 from symphony_fl.learning.model.text_model import load_text_model
 from symphony_fl.serving.portable import add_legacy_config, save_tokenizer
+from symphony_fl.storage.base_record import check_base_record
+from symphony_fl.storage.folders import FolderError
 
 
 def save_merged(recipe: Recipe, adapter: Path, folder: Path, report: Callable[[str], None]) -> None:
@@ -21,7 +23,7 @@ def save_merged(recipe: Recipe, adapter: Path, folder: Path, report: Callable[[s
 
     The weights get the run's dtype, because rounding them to the base model's 16 bits loses part of the adapter.
     A 4-bit model is dequantized, because the adapter was trained on its rounded weights.
-    Raises ModelError if the model cannot be loaded or merged.
+    Raises ModelError if the model cannot be loaded or merged, and FolderError if it has changed since training.
     """
     from peft import LoraConfig, PeftModel
     from transformers import GenerationConfig
@@ -32,16 +34,19 @@ def save_merged(recipe: Recipe, adapter: Path, folder: Path, report: Callable[[s
     report(f"merging into {options.name} as {options.dtype} ...")
     tokenizer = load_text_model(options.name, options.revision).tokenizer
     dtype = getattr(torch, options.dtype)
+    device = torch.device("cpu")
     try:
-        base = _load_on_device(
-            _source(options.name), options.quantization, dtype, torch.device("cpu"), options.revision
-        )
+        base = _load_on_device(_source(options.name), options.quantization, dtype, device, options.revision)
+        precision = describe_precision(options.quantization, dtype, device)
+        check_base_record(adapter, options.name, weights_digest(base.state_dict()), precision)
         if options.quantization != "none":
             dequantize(base, dtype)
         config = LoraConfig.from_pretrained(str(adapter))
         # GPT-2's transposed layers were linear ones during 4-bit training.
         config.fan_in_fan_out = has_transposed_layers(base)
         model = PeftModel.from_pretrained(base, adapter, config=config).merge_and_unload(safe_merge=True)
+    except FolderError:
+        raise
     except (OSError, ValueError, RuntimeError) as error:
         raise ModelError(
             f"model.name = {options.name!r}: cannot be merged: {get_first_line(error)}"

@@ -16,6 +16,7 @@ from symphony_fl.data.tool_calls import split_tools
 from symphony_fl.learning.model.text_model import load_text_model
 from symphony_fl.learning.prompts.targets import close_reasoning
 from symphony_fl.serving.card_code import describe_skill
+from symphony_fl.serving.exported import omits_joins
 from symphony_fl.serving.input_rows import list_input_columns
 from symphony_fl.serving.ollama_tools import ToolTemplate, quote_text, translate_tools
 from symphony_fl.serving.portable import adds_bos
@@ -30,8 +31,13 @@ def build_modelfile(recipe: Recipe, skill_name: str, report: Callable[[str], Non
     """Return an Ollama Modelfile with a skill's prompt and stop strings, for a merged model in the same folder.
 
     `report` receives warnings about parts that Ollama cannot reproduce. Raises SkillError for an unknown or ambiguous
-    skill, and RecipeError for a chat template that cannot be translated.
+    skill, and RecipeError for a model that cannot answer under Ollama.
     """
+    if omits_joins(recipe):
+        raise RecipeError(
+            "--ollama: this model leaves out joins, which Ollama cannot add; export it without --ollama for sf.load, "
+            "or train with tasks.rows.grammar=templates tasks.rows.candidates=0"
+        )
     skill = select_skill(recipe, skill_name)
     form = describe_skill(recipe, skill_name or (skill.name if skill else recipe.tasks.skills[0]))
     if skill is None:
@@ -47,7 +53,7 @@ def build_modelfile(recipe: Recipe, skill_name: str, report: Callable[[str], Non
     elif runs_tools:
         raise RecipeError(f"--ollama: {_explain_tools(recipe)}")
     elif has_tools(recipe):
-        report(f"warning: {_explain_tools(recipe)}, or train with tasks.tool_format=text")
+        raise RecipeError(f"--ollama: {_explain_tools(recipe)}, or train with tasks.tool_format=text")
     if recipe.tasks.prompt == "chat":
         skips_reasoning = "skips_reasoning" in form or (runs_tools and not recipe.tasks.thinking)
         template, end = _build_chat_template(recipe, system, before, after, skips_reasoning, tools)
@@ -64,11 +70,6 @@ def build_modelfile(recipe: Recipe, skill_name: str, report: Callable[[str], Non
             report(f"warning: a Modelfile cannot hold the stop string {stop!r}; pass it with each request")
     if form.get("stop_after"):
         report("warning: Ollama cannot stop after a marked answer, so completions may continue beyond it")
-    if any(rows.grammar != "templates" for rows in recipe.tasks.rows):
-        report(
-            "warning: this model leaves out joins, which Ollama cannot add; serve it with sf.load, or train with "
-            "tasks.rows.grammar=templates"
-        )
     if len(list_input_columns(skill)) > 1 or getattr(skill, "reads_source", False):
         report("note: the run's prompts have several parts; the model card shows the text to send")
     settings = {"temperature": 0, "repeat_penalty": 1, "num_predict": recipe.learner.max_new_tokens}

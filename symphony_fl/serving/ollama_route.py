@@ -25,9 +25,15 @@ _OWN_RENDERER = ("gemma4", "laguna", "nemotron_h")
 
 
 def write_modelfiles(folder: Path, modelfile: str) -> None:
-    """Write the Modelfile of the merged model in `folder`, and its twin for the GGUF file."""
-    (folder / MODELFILE).write_text(modelfile, encoding="utf-8")
-    (folder / GGUF_MODELFILE).write_text(modelfile.replace("FROM .", f"FROM ./{GGUF}", 1), encoding="utf-8")
+    """Write the Modelfile of the merged model in `folder`, and its twin for the GGUF file.
+
+    Both name the GGUF file if Ollama's own converter would change the model's answers.
+    """
+    converted = modelfile.replace("FROM .", f"FROM ./{GGUF}", 1)
+    (folder / MODELFILE).write_text(
+        converted if _find_converter_fault(folder) else modelfile, encoding="utf-8"
+    )
+    (folder / GGUF_MODELFILE).write_text(converted, encoding="utf-8")
 
 
 def format_conversion(folder: Path) -> str:
@@ -43,16 +49,11 @@ def describe_route(folder: Path) -> list[str]:
     config = json.loads((folder / "config.json").read_bytes())
     architecture = config["architectures"][0]
     scaling = config.get("rope_scaling") or {}
-    gguf = [
-        format_conversion(folder),
-        f"ollama create NAME -f {quote_path(folder / GGUF_MODELFILE)}",
-    ]
-    if scaling.get("type", "default") not in _CONVERTED.get(architecture, ()):
-        notes = [f"note: Ollama may reject or misread this {architecture}; import it through GGUF:", *gguf]
-    elif not _hash_splits(folder).startswith(_KNOWN_SPLITS):
+    if fault := _find_converter_fault(folder):
         notes = [
-            "note: Ollama's own converter changes how this model tokenizes text; import it through GGUF:",
-            *gguf,
+            f"note: {fault}; import it through GGUF:",
+            format_conversion(folder),
+            f"ollama create NAME -f {quote_path(folder / GGUF_MODELFILE)}",
         ]
     else:
         notes = [f"import it with: ollama create NAME -f {quote_path(folder / MODELFILE)}"]
@@ -66,6 +67,17 @@ def describe_route(folder: Path) -> list[str]:
             'model card does, and send it with "raw": true'
         )
     return notes
+
+
+def _find_converter_fault(folder: Path) -> str:
+    """Return why Ollama's own converter does not suit the merged model in `folder`; empty if it does."""
+    config = json.loads((folder / "config.json").read_bytes())
+    architecture = config["architectures"][0]
+    if (config.get("rope_scaling") or {}).get("type", "default") not in _CONVERTED.get(architecture, ()):
+        return f"Ollama may reject or misread this {architecture}"
+    if not _hash_splits(folder).startswith(_KNOWN_SPLITS):
+        return "Ollama's own converter changes how this model tokenizes text"
+    return ""
 
 
 def _hash_splits(folder: Path) -> str:

@@ -31,6 +31,7 @@ VERSIONS = {
     "founding.json": 1,
     "privacy.json": 2,
     "cohort.json": 1,
+    "base_model.json": 1,
 }
 STATE_VERSION = 8
 LEGACY_STATE_VERSION = 4  # written by release 0.1

@@ -14,6 +14,7 @@ Metric names (the paper, section 6.4, in the field's words):
     baseline/{commonest,linear}                     held-out accuracy of the commonest label and a linear classifier
     accuracy_field/<field>                          held-out score of each field of structured answers
     validation/{score,reward,loss,best_round,rows}  on the validation rows (`clients/agents/validation.py`)
+    exported_round                                  without validation rows: present if the start scored higher
     completions/<statistic>, validation/<statistic> of greedy completions of rows: length, truncated, distinct,
                                                     constant, repetitive, copied (`learning/degeneration.py`);
                                                     with a vote also sure, right_if_sure

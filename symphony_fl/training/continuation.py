@@ -13,6 +13,7 @@ from symphony_fl.config.recipe import LocalRecipeError, load_run_of_adapter
 from symphony_fl.config.rows import RowsOptions
 from symphony_fl.launch.run_directory import read_run_name
 from symphony_fl.storage.adapter_files import CONFIG, adapters_in
+from symphony_fl.storage.best_adapter import report_initial_adapters
 from symphony_fl.storage.folders import home_folder, named_run
 
 
@@ -61,6 +62,8 @@ def read_start(named: str, *, on_devices: bool = False) -> Start:
             f"--from {named}: {problem}; name a run from `symphony runs`, or a PEFT folder"
         )
     if recipe is not None:
+        homes = sorted(folder.glob("agents/[0-9]*[0-9]"))
+        report_initial_adapters(folder, {int(home.name): home for home in homes})
         return Start(folder, recipe.model.name, recipe.model.revision, recipe)
     if (folder / "base").is_dir():  # an export of a local model
         return Start(folder, str(folder / "base"), "", None)

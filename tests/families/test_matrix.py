@@ -137,9 +137,9 @@ def test_ollama_gets_one_bos_and_a_route(run):
     assert ("convert_hf_to_gguf.py" in run.notes) == (run.name not in DIRECT)
     assert ("with Transformers 4" in run.notes) == (run.name == "Phi-4-mini")
     assert ("ignores the Modelfile's TEMPLATE" in run.notes) == (run.name == "Gemma-4")
-    assert (run.folder / "merged/Modelfile-gguf").read_text() == "FROM ./model.gguf" + modelfile.removeprefix(
-        "FROM ."
-    )
+    source, rest = modelfile.split("\n", 1)
+    assert source == ("FROM ." if run.name in DIRECT else "FROM ./model.gguf")
+    assert (run.folder / "merged/Modelfile-gguf").read_text() == f"FROM ./model.gguf\n{rest}"
 
 
 @pytest.mark.slow

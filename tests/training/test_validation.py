@@ -135,8 +135,7 @@ def test_the_best_adapter_is_exported_and_every_adapter_is_evaluated_once(plan_r
         for flags in ([], ["--last"]):
             target = tmp_path / f"{state}{len(flags)}"
             assert main(["export", *run, "--to", str(target), *flags]) == 0
-            # An interrupted run exports no untrained adapter, and its last commit holds the last adapter.
-            expected = "adapter" if state == "completed" and not flags else "last-adapter"
+            expected = "last-adapter" if flags else "adapter"
             np.testing.assert_array_equal(read_adapter(target), read_adapter(home / expected))
         if state == "completed":
             assert main(["eval", *run]) == 0

@@ -143,10 +143,10 @@ def test_control_questions_keep_the_last_adapter_that_is_not_clearly_worse(plan,
     assert answers.describe_completions().items() >= {"sure": 0.5, "right_if_sure": 13 / 16}.items()
 
 
-def test_a_modelfile_warns_of_the_missing_joins(plan):
-    lines = []
-    build_modelfile(plan(SHOP), "", lines.append)
-    assert "leaves out joins" in str(lines)
+def test_a_model_that_leaves_out_joins_gets_no_modelfile(plan):
+    with pytest.raises(sf.RecipeError, match="leaves out joins"):
+        build_modelfile(plan(SHOP), "", print)
+    assert build_modelfile(plan(SHOP, "tasks.rows.grammar=templates", "tasks.rows.candidates=0"), "", print)
 
 
 def test_a_model_whose_cache_cannot_be_copied_searches_with_one_beam(plan):

@@ -44,6 +44,7 @@ from symphony_fl.learning.model.model_check import ALL_LINEAR, check_adapter
 from symphony_fl.learning.model.observation import Observer, observe_modules
 from symphony_fl.learning.model.packed_linear import release_packed_weights
 from symphony_fl.learning.model.prefix_cache import SharedPrefix
+from symphony_fl.storage.base_record import write_base_record
 
 if TYPE_CHECKING:
     from peft import PeftModel
@@ -231,12 +232,13 @@ class Policy:
             self.set(before)
 
     def save(self, folder: Path) -> None:
-        """Save the adapter in peft's format."""
+        """Save the adapter in peft's format, with the digest of its base model."""
         if self._adapters is None:
             self.model.active_peft_config.revision = self.base.revision or None
             self.model.save_pretrained(folder)
         else:
             save_adapters(self._adapters, self._settings, self.base.source, folder, self.base.revision)
+        write_base_record(folder, self.base.digest, self.base.precision)
 
     def initial(self, seed: int) -> np.ndarray:
         """Return a run's initial adapter, float32 [P]: B = 0, A ~ U(-1/sqrt(in), 1/sqrt(in)), R = 0.

@@ -39,6 +39,7 @@ from symphony_fl.learning.model.modules.hub import (
 )
 from symphony_fl.learning.model.threads import one_thread
 from symphony_fl.learning.model.tokenizer import FastTokenizer, Tokenizer, check_tokens, read_tokenizer
+from symphony_fl.storage.base_record import check_base_record
 
 if TYPE_CHECKING:
     from transformers import PreTrainedModel, PreTrainedTokenizerBase
@@ -69,6 +70,7 @@ class Base:
     source: str = ""
     end_ids: tuple[int, ...] = ()
     revision: str = ""
+    precision: str = ""  # see `describe_precision`
     _modules: PreTrainedModel | None = field(default=None, init=False, repr=False)
     _tokenizer: PreTrainedTokenizerBase | None = field(default=None, init=False, repr=False)
 
@@ -115,6 +117,10 @@ class Base:
         from symphony_fl.learning.model.modules.module_forward import context_of
 
         return context_of(self.model)
+
+    def check_adapter(self, folder: Path) -> None:
+        """Raise FolderError if the adapter that is saved in `folder` was trained on other weights."""
+        check_base_record(folder, self.name, self.digest, self.precision)
 
     def transformers_tokenizer(self) -> PreTrainedTokenizerBase:
         """Return the transformers tokenizer, loading it on first use."""
@@ -206,7 +212,14 @@ def _load(name: str, quantization: str, dtype: torch.dtype, device: torch.device
         source,
         _read_end_ids(model, tokenizer, folder),
         revision,
+        describe_precision(quantization, dtype, device),
     )
+
+
+def describe_precision(quantization: str, dtype: torch.dtype, device: torch.device) -> str:
+    """Name the settings on which the digest of a model's weights depends. Each kind of device quantizes by itself."""
+    name = str(dtype).removeprefix("torch.")
+    return name if quantization == "none" else f"{name}, {quantization} on {device.type}"
 
 
 def _read_end_ids(
