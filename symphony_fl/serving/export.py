@@ -228,6 +228,8 @@ def _build_card(recipe: Recipe, title: str, origin: str, base: str, *, merged: b
 
     `merged` describes a full model with the adapter merged into its weights, instead of a PEFT adapter.
     """
+    model = recipe.model.name
+    description = recipe.description.replace(model, Path(model).name) if base == BASE else recipe.description
     header = "" if base == BASE else f"base_model: {base}\n"
     return f"""---
 library_name: {"transformers" if merged else "peft"}
@@ -236,7 +238,7 @@ library_name: {"transformers" if merged else "peft"}
 
 # {title} a run of `{recipe.name}`
 
-{recipe.description}
+{description}
 
 {origin}
 {_describe_guarantee(recipe)}

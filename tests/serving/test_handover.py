@@ -117,7 +117,7 @@ def own_run(trained_run, tmp_path):
     overrides = ["agents=1", "learner.steps=1", f"model.name={base}", f"tracking.uri={empty_store(tmp_path)}"]
     values = json.loads((trained_run.folder.parent / "mine.yaml").read_text())
     values["tasks"]["rows"][0]["source"] = str(write_rows(tmp_path / "rows.csv", [("play", "music")] * 8))
-    (tmp_path / "mine.yaml").write_text(json.dumps(values))
+    (tmp_path / "mine.yaml").write_text(json.dumps(values | {"description": f"{base} on rows"}))
     run_here(str(tmp_path / "mine.yaml"), overrides, tmp_path / "run")
     return tmp_path / "run"
 
@@ -131,6 +131,7 @@ def test_an_export_holds_only_the_models_files(own_run, tmp_path):
     assert main(["export", "--run", str(own_run), "--to", str(tmp_path / "out")]) == 0
     assert {file.name for file in (tmp_path / "out/base").iterdir()} == names
     assert not (tmp_path / "out/notes.txt").exists()
+    assert str(tmp_path) not in (tmp_path / "out/README.md").read_text()
 
 
 def test_a_changed_base_model_is_rejected(own_run, tmp_path, capsys):
