@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import inspect
 import json
+import os
 from collections.abc import Collection, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Annotated, Any, get_type_hints
 
@@ -15,8 +16,12 @@ from typer.core import TyperArgument, TyperCommand
 from typer.models import ArgumentInfo
 
 from symphony_fl.storage.folders import EXPERIMENT as EXPERIMENT
+from symphony_fl.storage.folders import FolderError, made, write_json
+from symphony_fl.storage.outputs import check_outputs, replace_outputs
 
 SEVERAL = "..."  # ends the metavar of an option that takes several words
+OUTPUT_OPTIONS = {"--json", "--out"}
+STDOUT = "/dev/stdout"
 
 
 class Command(TyperCommand):
@@ -51,6 +56,15 @@ class Command(TyperCommand):
                 raise click.UsageError(f"No such option: {error.option_name}; {hint}", ctx) from None
             raise
 
+    def invoke(self, ctx: click.Context) -> Any:
+        """Run the command, unless one of its output files is also another argument."""
+        for item in self.params:
+            output = ctx.params.get(item.name or "")
+            if OUTPUT_OPTIONS & set(item.opts) and isinstance(output, str | Path):
+                others = [value for name, value in ctx.params.items() if name != item.name]
+                _check_distinct(output, item.opts[0], others)
+        return super().invoke(ctx)
+
     def _suggest_key(self, option: str) -> str:
         """Return a hint such as "write learner.learning_rate=VALUE" for the unknown option `--lr`, or ""."""
         from symphony_fl.config.explain import find_meant_keys, option_paths
@@ -63,6 +77,18 @@ class Command(TyperCommand):
         keys = [spelled[key] if spelled[key] in flags and self.name == "train" else key for key in keys]
         forms = [key if key in flags else f"{key}=VALUE" for key in keys if key in flags or key[0] != "-"]
         return f"write {' or '.join(forms)}" if forms and option.startswith("--") else ""
+
+
+def _check_distinct(output: str | Path, option: str, values: Sequence[object]) -> None:
+    """Raise FolderError if a value, or that of a `key=value`, names the same existing file as `output`."""
+    file = os.path.expanduser(output)
+    for value in values:
+        if isinstance(value, list | tuple):
+            _check_distinct(output, option, value)
+        elif isinstance(value, str | Path) and os.path.isfile(file):
+            paths = map(os.path.expanduser, (str(value), str(value).partition("=")[2]))
+            if any(os.path.isfile(path) and os.path.samefile(path, file) for path in paths):
+                raise FolderError(f"{option} {output}: is an input of this command; choose another path")
 
 
 def _repeat_options(words: Sequence[str], several: Collection[str]) -> Iterator[str]:
@@ -124,7 +150,7 @@ ResultFile = Annotated[
         "--json",
         metavar="FILE",
         help="Write the result to this JSON file.",
-        callback=lambda path: check_writable(path),
+        callback=lambda path: check_output(path, "--json"),
     ),
 ]
 StoreUri = Annotated[
@@ -153,6 +179,30 @@ PageFile = Annotated[
 ]
 
 
+def check_output(path: str | None, option: str) -> str | None:
+    """Return `path` if it is None, or writable without a loss. Raises FolderError, naming the `option`."""
+    if path is not None and path != STDOUT:
+        check_writable(path, option)
+        check_replaceable([Path(path).expanduser()], option)
+    return path
+
+
+def check_replaceable(files: Sequence[Path], option: str) -> None:
+    """Raise FolderError if `write_outputs` would, so that a command fails before its work."""
+    check_outputs(files, _name_writer(option), option)
+
+
+def write_outputs(files: Sequence[Path], option: str) -> AbstractContextManager[None]:
+    """Return the context in which a command writes the files of an `option`. It replaces only earlier outputs."""
+    return replace_outputs(files, _name_writer(option), option)
+
+
+def _name_writer(option: str) -> str:
+    """Return whose outputs an option may replace: any result for `--json`, and otherwise this command's."""
+    context = click.get_current_context(silent=True)
+    return option if option == "--json" or context is None else f"{context.command.name} {option}"
+
+
 def check_writable(path: str | None, option: str = "--json") -> str | None:
     """Return `path` if it is None or writable, so that a bad FILE fails before hours of work instead of after.
 
@@ -167,8 +217,6 @@ def check_writable(path: str | None, option: str = "--json") -> str | None:
             with file.open("a"):
                 pass
         except OSError as error:
-            from symphony_fl.storage.folders import FolderError
-
             raise FolderError(f"{option} {path}: cannot be written ({error.strerror})") from None
     return path
 
@@ -176,8 +224,6 @@ def check_writable(path: str | None, option: str = "--json") -> str | None:
 def check_folder(path: str | None) -> str | None:
     """Return `path` if it is None or the folder can be created; leave nothing behind. Raises FolderError."""
     if path is not None:
-        from symphony_fl.storage.folders import made
-
         folder = Path(path).expanduser()
         with _remove_if_created(folder):
             made(folder)
@@ -207,17 +253,16 @@ def distinct(seeds: list[int] | None) -> list[int] | None:
 
 def write_result(path: str | None, values: Any) -> None:
     """Write `values` as JSON to `path`, creating its folder; do nothing for None. Pipes and /dev/stdout work too."""
-    from symphony_fl.storage.folders import write_json
-
     if path is None:
         return
     file = Path(path).expanduser()
-    if str(file) == "/dev/stdout":  # it may point to a file, which must not be replaced
+    if str(file) == STDOUT:  # it may point to a file, which must not be replaced
         print(json.dumps(values, indent=2))
     elif file.exists() and not file.is_file():  # a pipe must be written to, not replaced
         file.write_text(json.dumps(values, indent=2))
     else:
-        write_json(with_folder(file), values)
+        with write_outputs([file], "--json"):
+            write_json(with_folder(file), values)
 
 
 def with_folder(file: Path) -> Path:

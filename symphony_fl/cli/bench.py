@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
-from symphony_fl.cli.arguments import ResultFile, write_result
+from symphony_fl.cli.arguments import ResultFile, check_replaceable, write_outputs, write_result
 from symphony_fl.environment import require_gateway_extra
+from symphony_fl.storage.outputs import list_plot_files
 
 if TYPE_CHECKING:
     from rich.progress import Progress
@@ -116,15 +117,19 @@ def bench(
         raise typer.BadParameter(
             "requires `symphony bench learn --workload long` or `short`", param_hint=flag
         )
+    result_file = Path(json_file).expanduser() if json_file else None
+    plots = list_plot_files(result_file) if result_file and part in ("routing", "feedback-privacy") else []
+    check_replaceable(plots, "--json")
     with _show_elapsed(part):
         results = _measure_step(step, options) if step else _measure(part, file)
     write_result(json_file, results)  # before the plots, which may fail
-    if part.startswith("feedback"):
-        from symphony_fl.benchmarks.feedback.figures import shown
+    with write_outputs(plots, "--json"):
+        if part.startswith("feedback"):
+            from symphony_fl.benchmarks.feedback.figures import shown
 
-        print(shown(part, results, Path(json_file).expanduser() if json_file else None))
-    else:
-        print(_format_routing(results, json_file) if part == "routing" else json.dumps(results, indent=2))
+            print(shown(part, results, result_file))
+        else:
+            print(_format_routing(results, json_file) if part == "routing" else json.dumps(results, indent=2))
     return 0
 
 

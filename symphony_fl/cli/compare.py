@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
-from symphony_fl.cli.arguments import check_writable, with_folder, write_result
+from symphony_fl.cli.arguments import check_output, write_outputs, write_result
 from symphony_fl.edge.addresses import check_free
 from symphony_fl.environment import PYTHON, hide_password
 from symphony_fl.storage.event_files import KINDS
@@ -91,10 +91,10 @@ def _resolve_mlflow_uri(store: Store) -> str:
 
 
 def _check_page_file(named: str) -> Path:
-    """Return the path of the --out file. Raises FolderError unless it is writable and ends in .html or .md."""
+    """Return the path of the --out file. Raises FolderError unless it may be written and ends in .html or .md."""
     if not named.endswith(FORMS):
         raise FolderError(f"--out {named}: must end in {' or '.join(FORMS)}")
-    check_writable(named, "--out")
+    check_output(named, "--out")
     return Path(named).expanduser()
 
 
@@ -169,8 +169,8 @@ def export(
     if json_file:
         write_result(json_file, {"runs": rows})
     if out is not None:
-        for path in page.write_dashboard(with_folder(out), store.experiment, rows, drawn):
-            print(path)
+        with write_outputs(page.list_dashboard_files(out), "--out"):
+            print(*page.write_dashboard(out, store.experiment, rows, drawn), sep="\n")
     if any(row["status"] == "completed" for row in rows):
         return 0
     print("symphony: none of these runs completed", file=sys.stderr)

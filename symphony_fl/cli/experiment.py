@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from symphony_fl.cli.arguments import check_replaceable, write_outputs
+from symphony_fl.experiment import REPORT_FILES
 from symphony_fl.launch.feasible import check_feasible
 from symphony_fl.launch.runtime import IN_PROCESS, cores
 from symphony_fl.storage.folders import closed_run_folder, symphony_folder
@@ -48,6 +50,8 @@ def paper(asked: Asked) -> int:
     seeds = asked.seeds or (QUICK_SEEDS if asked.quick else SEEDS)
     planned = plan(list(dict.fromkeys(names)), seeds, asked.model, asked.quick)
     folder = _choose_folder(asked)
+    named_outputs = [folder / name for name in REPORT_FILES if asked.folder]
+    check_replaceable(named_outputs, "--folder")
     for item in planned:
         if result_of(folder, item) is None:
             check_feasible(item.recipe, asked.runtime == IN_PROCESS)
@@ -71,7 +75,8 @@ def paper(asked: Asked) -> int:
 
     results = [result for item in done if (result := result_of(folder, item)) is not None]
     described = _describe_command(asked, planned) | {"ways": ways(results)}
-    written = report.write(folder, described, done, lambda item: run_folder_of(folder, item))
+    with write_outputs(named_outputs, "--folder"):
+        written = report.write(folder, described, done, lambda item: run_folder_of(folder, item))
     if asked.readme:
         report.into_readme(Path(asked.readme), written.tables, written.source)
     from symphony_fl.tracking.mlflow_store import log_summary

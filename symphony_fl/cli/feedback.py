@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from symphony_fl.cli.arguments import ResultFile, write_result
+from symphony_fl.cli.arguments import ResultFile, write_outputs, write_result
 from symphony_fl.errors import printable
 
 if TYPE_CHECKING:
@@ -389,7 +389,8 @@ def _export(store: FeedbackStore, out: Path | None, form: str, redact: list[str]
             raise typer.BadParameter(
                 f"{text!r}: invalid regular expression ({error})", param_hint="--redact"
             ) from None
-    written, withheld, unfit = export_file(store, out.expanduser(), form, patterns)
+    with write_outputs([out.expanduser()], "--out"):
+        written, withheld, unfit = export_file(store, out.expanduser(), form, patterns)
     print(
         f"{out}: exported {written} objects; skipped {withheld} records without consent and {unfit} that do "
         "not fit this format"

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from symphony_fl.cli.arguments import ResultFile, write_result
+from symphony_fl.cli.arguments import ResultFile, write_outputs, write_result
 
 if TYPE_CHECKING:
     from symphony_fl.society.ledger.audit import Audit, Finding
@@ -52,7 +52,8 @@ def ledger(
     forked = {finding.log for _, finding in findings if finding.problem == "forked"}
     result: dict[str, object] = {"findings": [{"source": source} | asdict(one) for source, one in findings]}
     if out is not None:
-        write_atomically(out.expanduser(), export_copies(copies))
+        with write_outputs([out.expanduser()], "--out"):
+            write_atomically(out.expanduser(), export_copies(copies))
     if action == "show":
         shown = _build_profiles(audits, forked)
         result["agents"] = [_dump_profile(profile) for profile in shown]

@@ -1,11 +1,13 @@
 """The `symphony` command: its list of commands and its error handling.
 
-Exit status: 0 done, 1 a run failed, 2 the command or a recipe was rejected, 130 interrupted by Ctrl-C, 143 by
-SIGTERM (128 + the signal's number). An error is one line on standard error that begins with `symphony: `.
+Exit status: 0 done, 1 a run failed or the disk is full, 2 the command or a recipe was rejected, 130 interrupted
+by Ctrl-C, 143 by SIGTERM (128 + the signal's number). An error is one line on standard error that begins with
+`symphony: `.
 """
 
 from __future__ import annotations
 
+import errno
 import importlib.metadata
 import os
 import signal
@@ -70,6 +72,8 @@ REFUSALS = {
     "symphony_fl.storage.private.EdgeError",
 }
 """Validation errors, listed by name because importing them all would take longer than the validation."""
+FULL_DISK = (os.strerror(errno.ENOSPC), os.strerror(errno.EDQUOT), "database or disk is full")
+"""Texts of a full disk, since safetensors, tokenizers and SQLite raise their own errors without a number."""
 NAMED_WRONGLY = (FileNotFoundError, FileExistsError, IsADirectoryError, NotADirectoryError, PermissionError)
 PANELS: dict[str, tuple[Callable[..., int], ...]] = {
     "Start here": (train.train, adapters.eval_, predict.predict, adapters.chat, adapters.export, devices.up),
@@ -124,7 +128,9 @@ class Commands(TyperGroup):
     def invoke(self, ctx: click.Context) -> int:
         """Run the named command and return its exit status. Print a user-facing error as one line; re-raise a bug."""
         try:
-            return int(super().invoke(ctx) or 0)
+            result = super().invoke(ctx)
+            sys.stdout.flush()  # a full disk would otherwise fail it at exit
+            return int(result or 0)
         except KeyboardInterrupt:  # click would put an empty line before ours
             raise click.Abort from None
         except (click.Abort, click.ClickException, click.exceptions.Exit):
@@ -134,6 +140,7 @@ class Commands(TyperGroup):
             if status is None:
                 raise
             _print_error(_format_error(error))
+            _drop_unwritable_output()
             return status
 
 
@@ -258,20 +265,33 @@ def _common(
 def _get_exit_status(error: Exception) -> int | None:
     """Return the exit status of a user-facing error: 1 for a failed run or I/O, 2 for invalid input. None for a bug."""
     kinds = {f"{kind.__module__}.{kind.__qualname__}" for kind in type(error).__mro__}
-    if FAILURE in kinds:
+    if FAILURE in kinds or _is_disk_full(error):
         return FAILED
-    if (
-        isinstance(error, OSError) and error.filename is not None
-    ):  # a path that was named, or a disk that is full
+    if isinstance(error, OSError) and error.filename is not None:
         return REFUSED if isinstance(error, NAMED_WRONGLY) else FAILED
     return REFUSED if kinds & REFUSALS else None
 
 
 def _format_error(error: Exception) -> str:
     """Return "file: reason" for an OSError that names a file, and otherwise the error's message."""
-    return (
-        f"{error.filename}: {error.strerror}" if isinstance(error, OSError) and error.filename else str(error)
-    )
+    if isinstance(error, OSError) and error.filename:
+        message = f"{error.filename2 or error.filename}: {error.strerror}"
+    else:
+        message = str(error)
+    return f"{message}; free some space" if _is_disk_full(error) else message
+
+
+def _is_disk_full(error: Exception) -> bool:
+    """Return whether an error reports a full disk."""
+    return any(text in str(error) for text in FULL_DISK)
+
+
+def _drop_unwritable_output() -> None:
+    """Discard what standard output cannot take, which Python would report as a second error at exit."""
+    try:
+        sys.stdout.flush()
+    except OSError:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
 
 
 def _print_error(message: str) -> None:

@@ -14,8 +14,9 @@ from symphony_fl.cli.arguments import (
     ResultFile,
     StoreExperiment,
     StoreUri,
-    check_writable,
+    check_output,
     with_folder,
+    write_outputs,
 )
 from symphony_fl.cli.gateway import RunFolder, run_of
 
@@ -45,7 +46,7 @@ def report(
     """Write an HTML report of metrics, plots and sample completions, and log it to MLflow."""
     folder = run_of(run)
     page = folder / "report.html" if out is None else out.expanduser()
-    check_writable(str(page), "--out")
+    check_output(None if out is None else str(out), "--out")
     from symphony_fl.config.recipe import RecipeError, load_recipe
     from symphony_fl.reports.run_page import Shown, write_run_page
     from symphony_fl.tracking.tracker import ended_run
@@ -72,7 +73,8 @@ def report(
             ]
     else:
         print("the adapters are on the devices, so the report has no completions (--agent, --samples)")
-    write_run_page(folder, recipe, agent, written, with_folder(page), errors)
+    with write_outputs([page] if out else [], "--out"):
+        write_run_page(folder, recipe, agent, written, with_folder(page), errors)
     if (folder / "tracking.json").is_file():
         with ended_run(recipe, folder) as tracker:
             tracker.artifact(page)

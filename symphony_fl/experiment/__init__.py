@@ -9,3 +9,5 @@ report.py                the HTML report; template.html: its layout
 tuning.py                the choice of learning rates for `compare` and `frontier`
 frontier.py              `symphony frontier`: accuracy against bytes; attacked.py: accuracy lost to attacks
 """
+
+REPORT_FILES = ("report.html", "tables.md", "rows.json")

@@ -13,7 +13,7 @@ from symphony_fl.config.learning import EpisodicOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.environment import APP_FOLDER
-from symphony_fl.experiment import figures, heatmaps
+from symphony_fl.experiment import REPORT_FILES, figures, heatmaps
 from symphony_fl.experiment.columns import Rows
 from symphony_fl.experiment.paradigms import BY_NAME, Planned, total_samples
 from symphony_fl.experiment.rows import Row, run_row
@@ -22,7 +22,7 @@ from symphony_fl.launch.machine import PACKAGES, machine
 from symphony_fl.reports.drawing import styled, to_svg
 from symphony_fl.reports.pages import render as render_page
 from symphony_fl.reports.tables import Table
-from symphony_fl.storage.folders import write_json
+from symphony_fl.storage.folders import write_atomically, write_json
 
 BEGIN = "<!-- paper tables: begin -->"
 END = "<!-- paper tables: end -->"
@@ -110,9 +110,7 @@ def write(
     """
     rows = [run_row(item, folder_of(item)) for item in planned]
     tables = all_tables(rows)
-    page = folder / "report.html"
-    text = folder / "tables.md"
-    data = folder / "rows.json"
+    page, text, data = (folder / name for name in REPORT_FILES)
     recipes = {item.paradigm: item.recipe for item in planned}
     on = machine(APP_FOLDER) | {"Symphony-FL": __version__}
     page.write_text(render(rows, recipes, asked, on), encoding="utf-8")
@@ -183,7 +181,10 @@ def into_readme(readme: Path, tables: Mapping[str, Table], source: str) -> None:
     before = text[: text.index(BEGIN) + len(BEGIN)]
     after = text[text.index(END) :]
     between = "\n\n".join((source, *(tables[key].markdown() for key in IN_README)))
-    readme.expanduser().write_text(f"{before}\n\n{between}\n\n{after}", encoding="utf-8")
+    file = readme.expanduser().resolve()
+    mode = file.stat().st_mode
+    write_atomically(file, f"{before}\n\n{between}\n\n{after}".encode())
+    file.chmod(mode)
 
 
 def _render_plot(rows: Rows, name: str, plot: Plot) -> str:

@@ -13,7 +13,8 @@ from symphony_fl.flower.app_folder import AppFolder, parse_config, run_server_ap
 from symphony_fl.flower.errors import GossipError
 from symphony_fl.flower.mlflow_logger import MlflowLogger
 from symphony_fl.flower.serverless import TIMEOUT, Peer
-from symphony_fl.storage.folders import write_atomically
+from symphony_fl.storage.folders import FolderError, write_atomically
+from symphony_fl.storage.outputs import check_outputs, replace_outputs
 
 _FOUNDER_OPTIONS = ("peers", "hours", "relay")
 
@@ -66,6 +67,7 @@ def run_peer(options: argparse.Namespace) -> None:
         )
     if options.to is not None and (options.to.suffix != ".npz" or not options.to.parent.is_dir()):
         raise GossipError(f"--to {options.to}: must be a .npz file in an existing folder")
+    check_outputs([options.to] if options.to else [], "peer", "--to")
     peer = Peer(
         app.load("clientapp"),
         node_config=parse_config("--node-config", options.node_config),
@@ -85,14 +87,15 @@ def run_peer(options: argparse.Namespace) -> None:
     if options.to is not None:
         file = io.BytesIO()
         np.savez(file, **{name: array.numpy() for name, array in result.arrays.items()})  # type: ignore[arg-type]
-        write_atomically(options.to, file.getvalue())
+        with replace_outputs([options.to], "peer", "--to"):
+            write_atomically(options.to, file.getvalue())
 
 
 def main(arguments: list[str] | None = None) -> int:
     """Run the command and return its exit status."""
     try:
         run_peer(build_parser().parse_args(arguments))
-    except GossipError as error:
+    except (GossipError, FolderError) as error:
         print(f"error: {error}", file=sys.stderr)
         return 2
     except KeyboardInterrupt:

@@ -34,6 +34,7 @@ from symphony_fl.storage.folders import (
     write_atomically,
     write_json,
 )
+from symphony_fl.storage.outputs import check_run_files
 from symphony_fl.storage.versions import check_run_versions
 from symphony_fl.tracking.destination import check_experiment, resolve_destination, save_environment
 from symphony_fl.tracking.spool import ENTRIES, PARENT
@@ -132,13 +133,17 @@ def prepare_folder(recipe: Recipe, folder: Path) -> Path:
             check_resumable(recipe, folder)
             record_run(folder)  # it may have moved
         else:
-            write_json(folder / ORIGIN, origin(APP_FOLDER))
             create_run(recipe, folder)
+            write_json(folder / ORIGIN, origin(APP_FOLDER))
     return folder / RECIPE
 
 
 def create_run(recipe: Recipe, folder: Path) -> None:
-    """Store a new run's recipe and tracking destination, and add it to the list of runs. The caller holds the lock."""
+    """Store a new run's recipe and tracking destination, and add it to the list of runs. The caller holds the lock.
+
+    Raises FolderError if the run would replace a file.
+    """
+    check_run_files(folder)
     save_environment(folder)
     record_run(folder)
     write_atomically(folder / RECIPE, recipe.to_json().encode())

@@ -36,6 +36,7 @@ from symphony_fl.reports.drawing import (
 )
 from symphony_fl.reports.pages import render
 from symphony_fl.reports.tables import Table, comparison
+from symphony_fl.storage.outputs import list_plot_files
 from symphony_fl.tracking.mlflow_runs import metric_series
 from symphony_fl.tracking.runs import SKILL
 
@@ -122,6 +123,16 @@ def curves(uri: str, rows: Sequence[Row]) -> list[Curve]:
     ]
 
 
+def list_dashboard_files(path: Path) -> list[Path]:
+    """Return the files that `write_dashboard` may write."""
+    plots = () if path.suffix == ".html" else PLOTS
+    return [path, *(file for name in plots for file in list_plot_files(_locate_plot(path, name)))]
+
+
+def _locate_plot(page: Path, name: str) -> Path:
+    return page.with_name(f"{page.stem}-{name}.png")
+
+
 def write_dashboard(path: Path, title: str, rows: Sequence[Row], drawn: Sequence[Curve]) -> list[Path]:
     """Write the runs' comparison table, the plots of the curves in `drawn` and the run list; return the files.
 
@@ -153,8 +164,8 @@ def write_dashboard(path: Path, title: str, rows: Sequence[Row], drawn: Sequence
     files = [path]
     parts = [f"# {title}", summary, comparison(rows).markdown()]
     for name, (caption, draw) in draws.items():
-        picture = save(draw, path.with_name(f"{path.stem}-{name}.png"))
-        files += [picture, picture.with_suffix(".svg")]
+        picture = save(draw, _locate_plot(path, name))
+        files += list_plot_files(picture)
         parts += [f"![{caption}]({picture.name})", caption]
     parts += ["## Runs", _tabulate_runs(rows).markdown()]
     path.write_text("\n\n".join(parts) + "\n", encoding="utf-8")

@@ -1,12 +1,13 @@
 """Files and directories.
 
 folders.py        standard locations, locks and atomic writes
+outputs.py        output paths, which replace only earlier outputs
 private.py        owner-only files and directories
 temporary.py      directories that are removed when their process ends
 event_files.py    file-based tracking stores
-adapter_files.py  settings of a saved PEFT adapter
+adapter_files.py  settings of a saved PEFT adapter; base_record.py: the digest of its base model
 checkpoints.py    checksums and adapter of an agent's state file
-best_adapter.py   the adapter that scored best in validation; validation_scores.py: the scores by round
+best_adapter.py   the adapter that is exported if the last is worse; validation_scores.py: the scores by round
 verdicts.py       a sample of accepted and rejected proposals; completions.py: of completions
 answer_counts.py  the progress of an evaluation
 transcripts.py    episodes as text

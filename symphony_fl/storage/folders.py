@@ -232,10 +232,15 @@ def write_all_atomically(
         temporary = _name_temporary(path)
         temporary.unlink(missing_ok=True)  # an existing file would keep its mode
         descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
-        with os.fdopen(descriptor, "wb") as file:
-            file.writelines(data() if callable(data) else [data])
-            file.flush()
-            os.fsync(file.fileno())
+        try:
+            with os.fdopen(descriptor, "wb") as file:
+                file.writelines(data() if callable(data) else [data])
+                file.flush()
+                os.fsync(file.fileno())
+        except OSError as error:
+            temporary.unlink(missing_ok=True)  # it may have filled the disk
+            error.filename = error.filename or str(path)
+            raise
     for path in paths:
         os.replace(_name_temporary(path), path)
     folder = os.open(paths[0].parent, os.O_RDONLY)

@@ -18,6 +18,7 @@ from symphony_fl.config.recipe import LocalRecipeError, build_recipe, dump_yaml
 from symphony_fl.launch.feasible import check_needs_no_devices
 from symphony_fl.learning.model.checkpoint_options import infer_model_overrides
 from symphony_fl.storage.folders import closed_run_folder, quote_path, write_atomically
+from symphony_fl.storage.outputs import check_run_files
 from symphony_fl.training.adjustments.hardware import fit_hardware
 from symphony_fl.training.adjustments.length import size_run
 from symphony_fl.training.adjustments.noise import choose_noise, choose_private_batch
@@ -167,7 +168,7 @@ def _read_inputs(arguments: Arguments, report: Report) -> tuple[PlanContext, Val
 
 
 def check_new_folder(folder: Path) -> None:
-    """Raise RecipeError if `train` would overwrite a run or a recipe in this folder."""
+    """Raise RecipeError if `train` would overwrite a run or a recipe here, and FolderError for other files."""
     if (folder / "recipe.json").exists():
         raise LocalRecipeError(
             f"{folder}: already contains a run; continue it with: symphony resume {quote_path(folder)}"
@@ -176,6 +177,7 @@ def check_new_folder(folder: Path) -> None:
         raise LocalRecipeError(
             f"{folder / RECIPE_FILE}: already exists; run it with symphony run, or remove it"
         )
+    check_run_files(folder)
 
 
 def save_recipe(recipe: Recipe, folder: Path) -> Path:

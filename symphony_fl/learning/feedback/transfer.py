@@ -245,7 +245,7 @@ def export_file(
     FeedbackError
         The file cannot be written.
     """
-    temporary = path.with_name(f"{path.name}.new")
+    temporary = path.with_name(f".{path.name}.new")
     try:
         temporary.unlink(missing_ok=True)  # a leftover file could have another mode
         with open(temporary, "w", encoding="utf-8", opener=private_opener) as file:

@@ -35,6 +35,7 @@ class Trained:
     def call(self, *arguments: object) -> Any:
         """Run a command on the run and return its JSON result."""
         result = self.folder.parent / "result.json"
+        result.unlink(missing_ok=True)  # another test's Symphony directory may hold its record
         assert main([*map(str, arguments), "--run", str(self.folder), "--json", str(result)]) == 0
         return json.loads(result.read_text())
 
