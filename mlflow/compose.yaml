@@ -1,4 +1,4 @@
-# MLFLOW_DATABASE_PASSWORD=... MLFLOW_HOSTS='tracking.example:*,localhost:*' docker compose --file mlflow/compose.yaml up --detach
+# MLFLOW_DATABASE_PASSWORD=... MLFLOW_ADDRESS=10.0.0.5 MLFLOW_HOSTS='tracking.example:*,localhost:*' docker compose --file mlflow/compose.yaml up --detach
 services:
   database:
     image: postgres:16
@@ -30,7 +30,7 @@ services:
       # MLflow refuses requests under names it does not know (403). By default it knows localhost and private addresses.
       MLFLOW_SERVER_ALLOWED_HOSTS: ${MLFLOW_HOSTS:-}
     volumes: [artifacts:/artifacts]
-    ports: ["5000:5000"]
+    ports: ["${MLFLOW_ADDRESS:-127.0.0.1}:5000:5000"]  # the server has no authentication
     depends_on:
       database: {condition: service_healthy}
     restart: unless-stopped

@@ -96,6 +96,8 @@ def publish(
     }
     if samples := list_sample_skills(recipe.tasks.skills, [*recipe.tasks.sources, *recipe.tasks.tests]):
         result["sample_skills"] = samples
+    if tracker.metrics_only:
+        result["mlflow_metrics_only"] = True
     if error is not None:
         result["error"] = str(error)
     if warnings := describe_regressions(result):

@@ -17,9 +17,11 @@ from symphony_fl.cli.arguments import (
     ResultFile,
     StoreExperiment,
     StoreUri,
+    check_replaceable,
     check_writable,
     complete_word,
     distinct,
+    write_outputs,
     write_result,
 )
 from symphony_fl.cli.runs import _load_checked
@@ -210,10 +212,13 @@ def frontier(
 
     Points with Byzantine agents are also run with those agents silent, to measure the cost of the attack.
     """
-    from symphony_fl.storage.folders import symphony_folder
+    from symphony_fl.storage.folders import made, symphony_folder, write_json
+    from symphony_fl.storage.outputs import list_plot_files
 
     file = Path(json_file).expanduser() if json_file else symphony_folder() / "frontier.json"
     _read_frontier_rows(file)  # reject another file before anything is loaded
+    named_outputs = [file.with_suffix(".md"), *list_plot_files(file)] if json_file else []
+    check_replaceable(named_outputs, "--json")
     for point in points or ():
         name, *overrides = point.split() or [""]
         _load_checked(name, [*overrides, f"seed={seeds[0]}"], alone=True, in_process=in_process)
@@ -221,7 +226,7 @@ def frontier(
     from symphony_fl.experiment import frontier as grid  # loads matplotlib
     from symphony_fl.experiment.attacked import loss_table, losses, with_twins
     from symphony_fl.reports.tables import ways
-    from symphony_fl.tracking.destination import resolve_destination
+    from symphony_fl.tracking.destination import is_inherited, resolve_destination
     from symphony_fl.tracking.mlflow_store import log_summary
 
     check_writable(str(file.with_suffix(".md")))
@@ -235,7 +240,8 @@ def frontier(
             grid.still_to_run(wanted, _read_frontier_rows(file)), runtime_of(in_process)
         ):
             # Another command may have added rows meanwhile.
-            write_result(str(file), {"runs": [*_read_frontier_rows(file), {"point": point} | row]})
+            made(file.parent)
+            write_json(file, {"runs": [*_read_frontier_rows(file), {"point": point} | row]})
         results = {row["point"]: row for row in grid.finished(wanted, _read_frontier_rows(file))}
         return [(point, results.get(point, {"status": "failed"})) for point, _ in wanted]
 
@@ -256,10 +262,12 @@ def frontier(
     if lost:
         table += f"\n\nAccuracy that honest agents lose to Byzantine agents:\n\n{loss_table(lost)}"
     print(table)
-    file.with_suffix(".md").write_text(table + "\n")
-    picture = grid.plot_frontier(metrics, file.with_suffix(".png"))
+    with write_outputs(named_outputs, "--json"):
+        file.with_suffix(".md").write_text(table + "\n")
+        picture = grid.plot_frontier(metrics, file.with_suffix(".png"))
     uri, experiment_name = resolve_destination()
-    log_summary(uri, "frontier", [picture, file.with_suffix(".md"), file], experiment_name)
+    if not is_inherited(uri):  # the files hold the points' overrides
+        log_summary(uri, "frontier", [picture, file.with_suffix(".md"), file], experiment_name)
     return 1 if grid.still_to_run(wanted, rows) else 0
 
 

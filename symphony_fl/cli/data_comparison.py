@@ -36,7 +36,7 @@ from symphony_fl.storage.folders import (
 )
 from symphony_fl.storage.versions import read_result
 from symphony_fl.tracking.datasets import hash_source, list_datasets
-from symphony_fl.tracking.destination import resolve_destination
+from symphony_fl.tracking.destination import is_inherited, resolve_destination
 from symphony_fl.tracking.spool import StoreAway, read_parent_id
 from symphony_fl.tracking.tracker import TRAINING_VIEW
 from symphony_fl.training.alternatives import derive_alone, derive_fedavg, derive_pooled, pool_files
@@ -175,14 +175,16 @@ def _track(completed: Sequence[Result], asked: Recipe, text: str, page: Path) ->
 
     folders = [Path(result["folder"]) for result in completed]
     uri, experiment = resolve_destination(asked.tracking.uri, asked.tracking.experiment, folders[0])
+    artifact = None if is_inherited(uri, asked.tracking.uri) else page
     link = ""
     if not event_files(uri):
         try:
             children = list(map(read_parent_id, folders))
-            where, parent = log_comparison(uri, experiment, f"compare {asked.name}", text, page, children)
+            where, parent = log_comparison(uri, experiment, f"compare {asked.name}", text, artifact, children)
         except StoreAway as error:
             fix = "run `symphony replay all`, then this command again"
             print(f"symphony: warning: the comparison is not in MLflow ({error}); {fix}", file=sys.stderr)
             return
-        link = f"#/experiments/{where}/runs/{parent}/artifacts/{page.name}{TRAINING_VIEW}"
+        tab = f"/artifacts/{page.name}" if artifact else ""
+        link = f"#/experiments/{where}/runs/{parent}{tab}{TRAINING_VIEW}"
     print("", *tracked_at(completed[0] | {"mlflow_link": link}), sep="  ")

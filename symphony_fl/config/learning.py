@@ -210,7 +210,7 @@ class TaskOptions(Options):
     validation: int = option(
         0,
         "rows of each skill in tasks.rows, at most a tenth, that are set aside to follow training and to select the "
-        "best adapter; 0: none, and the last adapter is exported",
+        "best adapter; 0: none, and the better of the initial and the last adapter is exported",
         low=0,
         high=10000,
     )

@@ -13,7 +13,8 @@ class TrackingOptions(Options):
 
     uri: str = option(
         "",
-        "MLflow tracking URI; empty: a SQLite file under the Symphony folder. Or tensorboard:FOLDER, wandb:FOLDER",
+        "MLflow tracking URI, tensorboard:FOLDER or wandb:FOLDER; empty: MLFLOW_TRACKING_URI, which gets metrics only, "
+        "or a SQLite file under the Symphony folder",
     )
     experiment: str = option(EXPERIMENT, "MLflow experiment")
     agents: bool = option(True, "log a child run and an adapter per agent; false: network metrics only")

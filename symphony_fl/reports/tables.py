@@ -99,6 +99,8 @@ _PARTS = {
 }
 """The one-line summary format of each component of a run."""
 
+_METRICS_ONLY = "metrics only; for models and completions, name the store in tracking.uri"
+
 
 def summary_table(result: Mapping[str, Any]) -> str:
     """Format a run's result for a terminal."""
@@ -128,6 +130,7 @@ def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
         ("folder", result["folder"]),
         *([("plots", f"{result['folder']}/plots")] if Path(result["folder"], "plots").is_dir() else []),
         tracked_at(result),
+        *([("tracked", _METRICS_ONLY)] if "mlflow_metrics_only" in result else []),
     ]
 
 

@@ -2,6 +2,8 @@
 
 The variables are saved in the run directory when the run is created, so that a resumed run and a network's ServerApp
 log to the same place. They stay out of the recipe, which is hashed for pins and sent to every device.
+
+A store that only the environment names may be shared by people who must not see the data, so it gets metrics only.
 """
 
 from __future__ import annotations
@@ -16,7 +18,14 @@ from typing import NamedTuple
 
 from symphony_fl.environment import hide_password
 from symphony_fl.storage.event_files import event_files
-from symphony_fl.storage.folders import SQLITE, FolderError, default_tracking_uri, sqlite_file, write_json
+from symphony_fl.storage.folders import (
+    SQLITE,
+    FolderError,
+    default_tracking_uri,
+    sqlite_file,
+    symphony_folder,
+    write_json,
+)
 
 URI_VARIABLE = "MLFLOW_TRACKING_URI"
 EXPERIMENT_VARIABLE = "MLFLOW_EXPERIMENT_NAME"
@@ -47,6 +56,12 @@ def resolve_destination(uri: str = "", experiment: str = "", folder: Path | None
     if experiment in ("", EXPERIMENT):
         experiment = fallback.experiment or EXPERIMENT
     return Destination(uri or fallback.uri or default_tracking_uri(), experiment)
+
+
+def is_inherited(uri: str, named: str = "") -> bool:
+    """Return whether the store `uri` is neither the one `named` in the recipe nor the default one."""
+    file = sqlite_file(uri)
+    return uri != named and (file is None or file.resolve() != symphony_folder() / "mlflow.db")
 
 
 def save_environment(folder: Path) -> None:

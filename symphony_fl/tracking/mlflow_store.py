@@ -308,11 +308,11 @@ def log_summary(uri: str, name: str, files: Sequence[Path], experiment: str = EX
 
 
 def log_comparison(
-    uri: str, experiment: str, name: str, text: str, page: Path, children: Sequence[str]
+    uri: str, experiment: str, name: str, text: str, page: Path | None, children: Sequence[str]
 ) -> tuple[str, str]:
     """Create or update the parent of the runs `children`, and return the ids of its experiment and itself.
 
-    It has the Markdown `text` as its description, and `page` as its artifact. Raises StoreAway.
+    It has the Markdown `text` as its description, and `page`, if any, as its artifact. Raises StoreAway.
     """
     MLflowStore(uri, {}).reach(30)
     with reaching(uri):
@@ -325,7 +325,8 @@ def log_comparison(
             parent = existing[0].info.run_id
         else:
             parent = client.create_run(where, min(run.info.start_time for run in runs), tags).info.run_id
-        client.log_artifact(parent, str(page))
+        if page is not None:
+            client.log_artifact(parent, str(page))
         client.set_tag(parent, "mlflow.note.content", text)
         for child in children:
             client.set_tag(child, "mlflow.parentRunId", parent)

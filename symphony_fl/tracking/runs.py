@@ -10,11 +10,9 @@ from symphony_fl.config.explain import did_you_mean
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.versions import ADDED
 from symphony_fl.tracking.mlflow_runs import StoredRun, find_runs
-from symphony_fl.tracking.tracker import RESULTS, ROW_PARAMS
+from symphony_fl.tracking.tracker import BESIDE, RESULTS, ROW_PARAMS
 
 STATUS = {"FINISHED": "completed", "RUNNING": "running", "SCHEDULED": "running", "KILLED": "killed"}
-BESIDE = ("name", "description", "seed", "tracking.", "limits.")
-"""Keys of a recipe by which runs of the same experiment may differ."""
 
 SKILL = "accuracy_skill/"
 """Prefix of a parent run's per-skill metrics."""

@@ -105,6 +105,7 @@ files and status twice changes nothing.
 
 from __future__ import annotations
 
+import hashlib
 import json
 import logging
 import secrets
@@ -113,9 +114,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cached_property
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal, get_origin
 
 from symphony_fl.aliases import warn_deprecated
+from symphony_fl.config.option import Options
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.environment import hide_password
@@ -124,7 +126,7 @@ from symphony_fl.storage.event_files import event_files
 from symphony_fl.storage.folders import ORIGIN, count_recorded_agents, locked, quote_path, safe_name
 from symphony_fl.tracking.datasets import hash_task, list_datasets
 from symphony_fl.tracking.delivery import SpoolDelivery
-from symphony_fl.tracking.destination import resolve_destination
+from symphony_fl.tracking.destination import is_inherited, resolve_destination
 from symphony_fl.tracking.spool import KILLED, PARENT, Spool, endings, read_ending
 from symphony_fl.tracking.spool import MAX_PARAM as MAX_PARAM
 from symphony_fl.tracking.spool import format_param as format_param
@@ -134,6 +136,10 @@ LOG = logging.getLogger("symphony_fl.tracking.tracker")
 MAX_TAG = 5000  # of a tag
 ROW_PARAMS = "tasks.rows."  # the prefix of the data's settings, which `tasks.rows` also holds as one text
 TRAINING_VIEW = "?workflowType=machine_learning"  # otherwise MLflow opens on its view for LLM apps
+METRIC_RECORDS = ("create", "resume", "tags", "metrics", "finish")  # all that an inherited store gets
+
+BESIDE = ("name", "description", "seed", "tracking.", "limits.")
+"""Keys of a recipe by which runs of the same experiment may differ."""
 
 RESULTS = (
     "accuracy_before",
@@ -160,9 +166,20 @@ class Tracker:
     uri : of the store
     recipe, run, folder : the recipe, the run's name, and its directory, which holds the spool
     experiment : replaces the recipe's experiment
+    metrics_only : log no files, models, traces or datasets, and no settings or tags that may hold the user's text
     """
 
-    def __init__(self, uri: str, recipe: Recipe, run: str, folder: Path, experiment: str = "") -> None:
+    def __init__(
+        self,
+        uri: str,
+        recipe: Recipe,
+        run: str,
+        folder: Path,
+        experiment: str = "",
+        *,
+        metrics_only: bool = False,
+    ) -> None:
+        self.metrics_only = metrics_only
         self.uri = hide_password(uri)  # for results and messages
         self._run = run
         event_files(uri)  # rejects an unusable destination
@@ -172,10 +189,10 @@ class Tracker:
         self._measured_round = 0
         measure_system(folder)  # starts the first interval of CPU use
         if self._spool.count:
-            self._spool.append({"do": "resume", "runs": self._list_run_names()})
+            self._append({"do": "resume", "runs": self._list_run_names()})
             # MLflow's parameters are immutable, so a tag holds the current number of rounds.
             tags = {"rounds": str(recipe.rounds), "recipe.digest": recipe.digest}
-            self._spool.append({"do": "tags", "run": PARENT, "tags": tags})
+            self._append({"do": "tags", "run": PARENT, "tags": tags})
         else:
             self._create(recipe, run, experiment or recipe.tracking.experiment)
         self._spool.state["uri"] = uri
@@ -210,25 +227,27 @@ class Tracker:
     def tag_agent(self, agent: int, tags: Mapping[str, str]) -> None:
         """Tag an agent's child run with its identity, such as did:key and skills."""
         if agent < self._children:
-            self._spool.append({"do": "tags", "run": str(agent), "tags": dict(tags)})
+            self._append({"do": "tags", "run": str(agent), "tags": dict(tags)})
 
     def artifact(self, path: Path, folder: str | None = None) -> None:
         """Log a file as an artifact of the parent run, in the artifact directory `folder`. It is read at delivery."""
         inside = path.is_relative_to(self._folder)
         name = str(path.relative_to(self._folder) if inside else path.resolve())
-        self._spool.append({"do": "artifact", "run": PARENT, "file": name, "folder": folder})
+        self._append({"do": "artifact", "run": PARENT, "file": name, "folder": folder})
 
     def table(self, path: Path) -> None:
         """Log a JSON file with `columns` and `data` as the parent run's table, as `mlflow.log_table` does."""
+        if self.metrics_only:
+            return
         self.artifact(path)
         tables = json.dumps([{"path": path.name, "type": "table"}])
-        self._spool.append({"do": "tags", "run": PARENT, "tags": {"mlflow.loggedArtifacts": tables}})
+        self._append({"do": "tags", "run": PARENT, "tags": {"mlflow.loggedArtifacts": tables}})
 
     def traces(self, episodes: Sequence[Completion]) -> None:
         """Log the transcripts of episodes as traces of the parent run."""
         for episode in episodes:
             identity = {"key": secrets.token_hex(16), "at": _now()}
-            self._spool.append({"do": "trace", "run": PARENT, **identity, **episode._asdict()})
+            self._append({"do": "trace", "run": PARENT, **identity, **episode._asdict()})
 
     def adapter(
         self,
@@ -253,7 +272,7 @@ class Tracker:
             )  # MLflow admits no dots
             entry = {"do": "model", "run": str(agent), "folder": str(folder.relative_to(self._folder))}
             entry |= {"name": name}
-            self._spool.append(
+            self._append(
                 entry | {"step": round, "tags": dict(about), "metrics": dict(metrics or {}), "at": _now()}
             )
 
@@ -262,7 +281,7 @@ class Tracker:
         names = (*RESULTS, "reward_before", "reward_after")  # the last two only with reward functions
         values = {f"result/{name}": float(result[name]) for name in names if result.get(name) is not None}
         self._log_metrics(PARENT, int(result["rounds"]), values)
-        self._spool.append({"do": "tags", "run": PARENT, "tags": {"runtime": result["runtime"]}})
+        self._append({"do": "tags", "run": PARENT, "tags": {"runtime": result["runtime"]}})
 
     def finish(self, status: str, at: int | None = None) -> None:
         """End the parent and child runs, wait for the last delivery, and warn if records remain queued.
@@ -270,7 +289,7 @@ class Tracker:
         `status` is FINISHED, FAILED or KILLED, which shortens the wait. `at` is the end in milliseconds; default: now.
         """
         for entry in endings(self._list_run_names(), status, at or _now()):
-            self._spool.append(entry)
+            self._append(entry)
         self._deliverer.close(patient=status != KILLED)
         if self.pending:
             LOG.warning(
@@ -310,6 +329,11 @@ class Tracker:
         warn_deprecated("Tracker.deliver", "Tracker.settle")
         self._deliverer.settle(seconds + patience)
 
+    def _append(self, entry: dict[str, Any]) -> None:
+        """Queue a record, unless the store must not get its kind."""
+        if not self.metrics_only or entry["do"] in METRIC_RECORDS:
+            self._spool.append(entry)
+
     def _list_run_names(self) -> list[str]:
         """Return the names of the MLflow runs in records: each tracked agent's id, then `PARENT`."""
         return [*map(str, range(self._children)), PARENT]
@@ -318,9 +342,9 @@ class Tracker:
         """Queue a run's metrics at the step `round`, unless a non-empty `key` was already logged for both."""
         entry = {"do": "metrics", "run": run, "step": round, "at": _now(), "values": dict(metrics)}
         if not key:
-            self._spool.append(entry)
+            self._append(entry)
         elif (run, round, key) not in self._logged_keys:
-            self._spool.append(entry | {"once": key})
+            self._append(entry | {"once": key})
             self._logged_keys.add((run, round, key))
 
     @cached_property
@@ -341,6 +365,14 @@ class Tracker:
         for rows in recipe.tasks.rows:
             prefix = ROW_PARAMS + (f"{rows.name}." if len(recipe.tasks.rows) > 1 else "")
             settings |= flat_items(rows.model_dump(), prefix)
+        origin = _read_origin_tags(self._folder)
+        description = {"mlflow.note.content": recipe.description}
+        if self.metrics_only:
+            settings = _withhold_text(settings, recipe)
+            origin.pop("mlflow.source.name", None)  # the command
+            description = {
+                "mlflow.note.content": "Metrics only, because tracking.uri does not name this store."
+            }
         params = {name: format_param(value) for name, value in settings.items()}
         # One entry, and so one line: a kill leaves all of it or nothing.
         entry = {
@@ -349,25 +381,23 @@ class Tracker:
             "at": at,
             "key": key,
             "params": params,
-            "datasets": [dataset._asdict() for dataset in list_datasets(recipe)],
+            "datasets": [] if self.metrics_only else [dataset._asdict() for dataset in list_datasets(recipe)],
         }
-        tags = run_tags(recipe) | {"task": hash_task(recipe)} | _read_origin_tags(self._folder)
-        runs = {
-            PARENT: tags | {"mlflow.runName": run, "kind": "run", "mlflow.note.content": recipe.description}
-        }
+        tags = run_tags(recipe) | {"task": hash_task(recipe)} | origin
+        runs = {PARENT: tags | {"mlflow.runName": run, "kind": "run"} | description}
         for agent in range(self._children):
             runs[str(agent)] = tags | {
                 "mlflow.runName": f"agent-{agent}",
                 "agent": str(agent),
                 "kind": "agent",
             }
-        self._spool.append(entry | {"runs": runs})
+        self._append(entry | {"runs": runs})
 
 
 def open_tracker(recipe: Recipe, run: str, folder: Path) -> Tracker:
     """Start or resume tracking the run in `folder`, in the store and experiment that `resolve_destination` selects."""
     uri, experiment = resolve_destination(recipe.tracking.uri, recipe.tracking.experiment, folder)
-    return Tracker(uri, recipe, run, folder, experiment)
+    return Tracker(uri, recipe, run, folder, experiment, metrics_only=is_inherited(uri, recipe.tracking.uri))
 
 
 @contextmanager
@@ -421,6 +451,24 @@ def _read_origin_tags(folder: Path) -> dict[str, str]:
         "mlflow.source.git.commit": origin["commit"].split()[0],
         "mlflow.user": origin["user"],
     }
+
+
+def _withhold_text(settings: Mapping[str, Any], recipe: Recipe) -> dict[str, Any]:
+    """Replace the settings that may hold free text by one digest, with which comparisons still tell runs apart."""
+    plain = set(_list_plain_keys(recipe))
+    texts = {key: value for key, value in settings.items() if key not in plain and not key.startswith(BESIDE)}
+    digest = hashlib.sha256(json.dumps(texts, sort_keys=True, default=str).encode()).hexdigest()[:16]
+    return {key: value for key, value in settings.items() if key in plain} | {"text.digest": digest}
+
+
+def _list_plain_keys(options: Options, prefix: str = "") -> Iterator[str]:
+    """Yield the dotted keys of the numbers, the choices from fixed lists, and the names of components."""
+    for name, field in type(options).model_fields.items():
+        value = getattr(options, name)
+        if isinstance(value, Options):
+            yield from _list_plain_keys(value, f"{prefix}{name}.")
+        elif isinstance(value, int | float) or get_origin(field.annotation) is Literal or name == "name":
+            yield prefix + name
 
 
 def flat_items(values: Mapping[str, Any], prefix: str = "") -> dict[str, Any]:

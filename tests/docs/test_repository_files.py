@@ -38,6 +38,7 @@ def test_the_image_makes_what_the_makefile_makes() -> None:
 
 def test_the_tracking_server_installs_the_driver_that_its_uri_selects() -> None:
     server = yaml.safe_load((ROOT / "mlflow/compose.yaml").read_text())["services"]["server"]
+    assert all(port.startswith("${MLFLOW_ADDRESS:-127.0.0.1}:") for port in server["ports"])
     url = make_url(re.search(r"--backend-store-uri (\S+)", server["command"][-1])[1])
     assert "+" in url.drivername, "the default driver depends on SQLAlchemy's version"
     assert f"{url.get_dialect().driver}-binary" in server["build"]["dockerfile_inline"].split()
