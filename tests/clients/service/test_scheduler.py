@@ -131,7 +131,7 @@ def test_self_play_is_separate_survives_restarts_and_exports(start, tmp_path):
     assert read_files(device.folder / "homes") == before
     export = ["export", "--device", str(device.folder), "--to"]
     assert main([*export, str(tmp_path / "run")]) == 0
-    assert main([*export, str(tmp_path / "alone"), "--run", "self-play"]) == 0
+    assert main([*export, str(tmp_path / "alone"), "--run", "self-play", "--last"]) == 0
     weights = before[device.folder / "homes" / RUN / "adapter" / WEIGHTS]
     assert (tmp_path / "run" / WEIGHTS).read_bytes() == weights != (tmp_path / "alone" / WEIGHTS).read_bytes()
 
