@@ -47,7 +47,8 @@ def make_learner(tmp_path):
 
     yield make
     for memory in memories:
-        memory.close()
+        if memory is not None:
+            memory.close()
 
 
 @pytest.mark.parametrize("partition", ["iid", "dirichlet:0.5", "column:shop"])
@@ -176,6 +177,37 @@ def test_the_main_job_on_rows_shares_rewards_by_label_and_is_reproducible(plan, 
 
 def test_offsets_along_a_label_sum_to_its_log_prior_ratio():
     labels = [[1, 2, 9], [1, 3, 9], [4, 9]]
-    offsets = compute_offsets(labels, [6, 0, 3])
+    offsets = compute_offsets(labels, [6, 0, 3], [12, 12, 6])
     sums = [sum(offsets[tuple(label[:n])][token] for n, token in enumerate(label)) for label in labels]
-    assert sums == pytest.approx([math.log(1.9), math.log(0.1), 0.0], abs=1e-12)
+    assert sums == pytest.approx([math.log(1.6), math.log(0.1), math.log(1.6)], abs=1e-12)
+
+
+@pytest.mark.parametrize(
+    ("files", "ratios"),
+    [
+        ([(2, 0, 38), (2, 0, 38)], (1.0, 1.0)),  # equal frequencies need no correction
+        ([(20, 0, 20), (0, 0, 160)], (4.6, 0.6)),  # the pooled share of the first label is a tenth
+        ([(2, 0, 38)], (1.0, 1.0)),  # a device
+    ],
+)
+def test_logit_adjustment_keeps_a_rare_label_rare(plan, write_tickets, make_learner, files, ratios):
+    paths = [
+        write_tickets(
+            f"{agent}.csv",
+            [3000 * (agent + 1) + 3 * n + kind for kind, rows in enumerate(counts) for n in range(rows)],
+        )
+        for agent, counts in enumerate(files)
+    ]
+    alone = ["learner.adjust_logits=true", "agents=1"] if len(files) == 1 else []
+    test = write_tickets("test.csv", [0, 2, 3, 5])
+    learner = make_learner(plan(paths, "tasks.validation=0", "tasks.rows.name=tickets", *alone, test=test))
+    base = learner.gradient.policy.base
+    prompt = learner.settings.form.prompt(base, get_skill("tickets").get_task(0))
+    offsets = learner.supervision._compute_offsets(base.tokenizer, "tickets", prompt)[()]
+    firsts = base.transformers_tokenizer().convert_tokens_to_ids(["l", "a"])
+    assert [math.exp(offsets[token]) for token in firsts] == pytest.approx(ratios)
+
+
+def test_a_device_corrects_only_for_the_labels_that_it_lacks():
+    offsets = compute_offsets([[1], [2], [3]], [95, 5, 0], [95, 5, 0])[()]
+    assert offsets[1] == pytest.approx(offsets[2]) and offsets[3] == pytest.approx(math.log(0.1))

@@ -6,10 +6,9 @@ the rows' own answers does, in the same optimizer step.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from functools import cached_property, partial
+from functools import partial
 
 import torch
 
@@ -32,8 +31,6 @@ from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.tasks.task_sampler import Sampler
 
-PRIOR_DRAWS = 512
-
 
 @dataclass(frozen=True)
 class Supervision:
@@ -50,11 +47,6 @@ class Supervision:
     only_unsolved: bool = False
     reply_kl: float = 0.0
 
-    @cached_property
-    def _counts(self) -> Counter[tuple[str, int]]:
-        """The frequency with which the sampler draws each (skill, level)."""
-        return Counter((task.skill, task.difficulty) for task in self.sampler.sample(PRIOR_DRAWS, 0, 0))
-
     def _compute_offsets(self, tokenizer: Tokenizer, name: str, prompt: Prompt) -> Offsets:
         """Return the logit offsets (`label_skew.py`) for the named skill's labels; empty without logit adjustment."""
         skill = get_skill(name)
@@ -66,7 +58,7 @@ class Supervision:
             ids[mask.bool()].tolist()
             for ids, mask in zip(rows.completion_ids, rows.completion_mask, strict=True)
         ]
-        return compute_offsets(tokens, [self._counts[name, level] for level in skill.difficulties])
+        return compute_offsets(tokens, skill.count_levels(), skill.pooled_counts)
 
     def compute_losses(
         self, gradient: PolicyGradient, tasks: Sequence[Task], meter: Meter
