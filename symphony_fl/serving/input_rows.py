@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
-from functools import cache
+from pathlib import Path
 
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
@@ -39,7 +39,7 @@ def list_input_columns(skill: TextSkill | None) -> tuple[str, ...]:
 class RowRenderer:
     """Renders rows with the columns `names`, of which `sample` shows the content.
 
-    `column` names the input column if it is not the run's. `warn` receives each distinct warning once.
+    `column` names the input column if it is not the run's. Paths in the rows are relative to `folder`.
 
     Raises
     ------
@@ -54,9 +54,9 @@ class RowRenderer:
         names: Sequence[str],
         sample: Sequence[Row],
         column: str = "",
-        warn: Callable[[str], None] = lambda line: None,
+        folder: Path = Path(),
     ) -> None:
-        self._warn = cache(warn)
+        self._folder = folder
         self._recipe = recipe
         self._skill = skill
         self._reads_rows = isinstance(skill, PromptAnswer) and not skill.reads_source
@@ -76,7 +76,7 @@ class RowRenderer:
         try:
             text.encode()
             if isinstance(self._skill, PromptAnswer) and (
-                task := self._skill.request_row(text, row, self._warn)
+                task := self._skill.request_row(text, row, self._folder)
             ):
                 return task_form(self._recipe).prompt(policy.base, task)
             if self._skill is None or not self._reads_rows:

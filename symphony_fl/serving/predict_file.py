@@ -143,7 +143,7 @@ def predict_file(
             survey.names,
             survey.sample,
             column,
-            lambda line: report(f"warning: {line}"),
+            Path(source).expanduser().parent,
         )
     except DataError as error:
         raise DataError(f"{source}: {error}") from None

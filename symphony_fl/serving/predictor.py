@@ -123,9 +123,7 @@ class Predictor:
             if len(rows) < len(items):
                 raise DataError("inputs must be all texts, all lists of messages or all rows")
             names = list(dict.fromkeys(str(name) for row in rows for name in row))
-            render = RowRenderer(
-                self.recipe, self.skill, names, rows[:SAMPLE_ROWS], column, logger.warning
-            ).render
+            render = RowRenderer(self.recipe, self.skill, names, rows[:SAMPLE_ROWS], column).render
         predictions = self.answer_all(items, render, constrain=constrain, max_new_tokens=max_new_tokens)
         if count := sum(prediction.replaced for prediction in predictions):
             logger.warning(describe_replaced(count, len(predictions)))

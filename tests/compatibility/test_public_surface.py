@@ -18,14 +18,24 @@ from symphony_fl.exchange.messages.session import Expectation
 
 HERE = Path(__file__).parent
 OPTIONAL_PACKAGES = ("tensorboard", "wandb")
+UNIFORM_PRIOR = {
+    "symphony_fl.learning.rl.label_skew:compute_offsets",
+    "symphony_fl.learning.rl.supervised:PRIOR_DRAWS",
+}
+ROW_WARNINGS = {  # a row that names other data is rejected, so `warn` became `folder`
+    "symphony_fl:PromptAnswer.request_row",
+    "symphony_fl.learning.skills.datasets.prompt_answer:PromptAnswer.request_row",
+    "symphony_fl.sources.databases.questions:read_scope",
+    "symphony_fl.sources.databases.skill:DatabaseSkill.request_row",
+}
 KNOWN_BREAKS = {
     "0.1.0": {
         "symphony_fl.recipe:Recipe",  # the constructor follows the schema; `load_recipe` translates old keys
     },
     "0.2.0": set(),
-    "b85a6fcd": set(),
-    "0.3.0": set(),
-    "0.4.0": set(),
+    "b85a6fcd": UNIFORM_PRIOR,
+    "0.3.0": UNIFORM_PRIOR,
+    "0.4.0": UNIFORM_PRIOR | ROW_WARNINGS,
 }
 
 

@@ -22,7 +22,7 @@ from symphony_fl.cli.main import main
 from symphony_fl.config.allowed import Allowed
 from symphony_fl.config.paths import name_password_variable, take_password
 from symphony_fl.config.recipe import RecipeError
-from symphony_fl.data.errors import DataError
+from symphony_fl.data.errors import DataError, RowError
 from symphony_fl.edge.bindings import parse_bindings
 from symphony_fl.environment import hide_password
 from symphony_fl.learning.executors.sql import same_result
@@ -305,21 +305,25 @@ def test_predict_load_and_exports_return_rows(chat_model, tmp_path, monkeypatch)
             sf.load(name)
 
 
-def test_a_row_chooses_its_tables_but_not_its_database(plan, tmp_path):
-    recipe, warnings = plan(write_shop(tmp_path / "shop.db"), FEW), []
+def test_a_row_chooses_its_tables_and_is_rejected_if_it_names_other_data(plan, tmp_path):
+    recipe = plan(write_shop(tmp_path / "shop.db"), FEW)
     skill, policy = build_row_skill(recipe, recipe.tasks.rows[0], 0), recipe_policy(recipe)
     row = {"question": "How many?"}
-    renderer = RowRenderer(recipe, skill, list(row), [row], warn=warnings.append)
+    renderer = RowRenderer(recipe, skill, list(row), [row], folder=tmp_path)
 
     def render(**cells):
         return renderer.render(policy, row | cells).text
 
     assert "customers" in render(Table="CUSTOMERS") and "orders" not in render(Table="CUSTOMERS")
     assert "orders" in render() == render(table=None, db="") == render(table=float("nan"))
-    assert not warnings
-    assert render() == render(table=7) == render(table="customers, typo") == render(db="other.db")
-    unknown, unread = warnings
-    assert "'table' names tables that the database lacks" in unknown and "'db' is not read" in unread
+    assert render() == render(db="shop.db") == render(database=str(tmp_path / "shop.db"))
+    for table in (7, "customers, typo"):
+        with pytest.raises(RowError, match="'table' names a table that the database lacks"):
+            render(table=table)
+    other = str(write_shop(tmp_path / "other.db"))
+    for name in (other, "old/shop.db", "~nobody7/shop.db", "a\0b", "postgresql://ann@localhost/shop"):
+        with pytest.raises(RowError, match=r"'db' names another database.*sf\.load"):
+            render(db=name)
 
 
 def test_a_device_takes_a_url_from_its_owner_and_keeps_its_secrets(plan, chat_model, tmp_path):

@@ -9,7 +9,7 @@ from __future__ import annotations
 import ast
 import json
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
@@ -94,23 +94,32 @@ def _read_questions(source: RowSource, _: Stamp, schemas: tuple[Schema, ...], re
     return build_row_set(converted, source.template, deduplicate=source.deduplicate)
 
 
-def read_scope(row: Mapping[str, Any], schema: Schema, warn: Callable[[str], None]) -> list[str]:
-    """Return the tables that a row to be answered names. It may be untrusted, so its database is never opened."""
+def read_scope(row: Mapping[str, Any], schema: Schema, folder: Path) -> list[str]:
+    """Return the tables that a row to be answered names. Raises RowError if it names other data than `schema` has.
+
+    Its database is relative to `folder`. The row may be untrusted, so that database is never opened.
+    """
     columns = _match_columns(list(map(str, row)))
     cells = {part: row.get(name) for part, name in columns.items()}
-    if _read_text(cells, "database"):
-        warn(
-            f"the column {columns['database']!r} is not read: all answers come from the agent's database; "
-            "choose another with --agent or sf.load(database=...)"
+    if (name := _read_text(cells, "database")) and not _is_source(name, schema, folder):
+        raise RowError(
+            f"its column {columns['database']!r} names another database than the agent's; "
+            "choose that one with --agent or sf.load(database=...)"
         )
     tables = list(map(schema.find_table, _read_tables(cells.get("table"), [schema])))
     if not all(tables):
-        warn(
-            f"the column {columns['table']!r} names tables that the database lacks; such rows are answered "
-            "from all its tables, so correct the names or the database"
-        )
-        return []
+        raise RowError(f"its column {columns['table']!r} names a table that the database lacks; correct it")
     return list(dict.fromkeys(table.name for table in tables if table))
+
+
+def _is_source(name: str, schema: Schema, folder: Path) -> bool:
+    """Return whether a URL, or a path relative to `folder`, names a schema's source."""
+    if schema.is_server:
+        return name == schema.source
+    try:
+        return (folder / Path(name).expanduser()).samefile(schema.source)
+    except (OSError, ValueError, RuntimeError):  # no such file, an invalid name, or an unknown `~user`
+        return False
 
 
 def _match_columns(names: Sequence[str]) -> dict[str, str]:

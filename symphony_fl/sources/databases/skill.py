@@ -6,7 +6,7 @@ Levels 1 to 8 are the shapes of generated queries, and level 9 holds the owner's
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, replace
 from functools import cached_property, lru_cache
 from pathlib import Path
@@ -206,9 +206,9 @@ class DatabaseSkill(PromptAnswer):
         is_given = self._test is not None or (self.questions and self._rows.find(prompt))
         return bool(is_given) and super().is_held_out(prompt)
 
-    def request_row(self, text: str, row: Mapping[str, Any], warn: Callable[[str], None]) -> Task | None:
-        """Return the task for a question whose row names its tables, as a row of a test file can."""
-        scope = read_scope(row, self.schema, warn)
+    def request_row(self, text: str, row: Mapping[str, Any], folder: Path) -> Task | None:
+        """Return the task for a question whose row names its tables, as a row of a test file can. Raises RowError."""
+        scope = read_scope(row, self.schema, folder)
         return self.request(text, scope) if scope else None
 
     def request(self, text: str, scope: Sequence[str] = ()) -> Task:

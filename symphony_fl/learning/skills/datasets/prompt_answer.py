@@ -228,6 +228,19 @@ class PromptAnswer:
         levels = self._levels[self.own_rows]
         return {int(level): self.own_rows[levels == level] for level in np.unique(levels)}
 
+    def count_levels(self) -> list[int]:
+        """Return the number of this agent's training rows at each level."""
+        return [len(self.rows_by_level.get(level, ())) for level in self.difficulties]
+
+    @cached_property
+    def pooled_counts(self) -> list[int]:
+        """The number of rows at each level, over all agents of a simulation. A device counts only its own."""
+        parts = [
+            replace(self, files=(), source=source, partition=Partition(), validation=0).count_levels()
+            for source in self.files or [self.source]
+        ]
+        return list(map(sum, zip(*parts, strict=True)))
+
     def weigh_levels(self) -> dict[int, float]:
         """Return the prior probability of each level of this agent's rows.
 
@@ -382,8 +395,8 @@ class PromptAnswer:
         before, after = self.frame
         return Task(self.name, before + self.extract_input(text) + after, "", origin="requested")
 
-    def request_row(self, text: str, row: Mapping[str, Any], warn: Callable[[str], None]) -> Task | None:
-        """Return the task for an input if other cells of its row change it, and `warn` of those that cannot."""
+    def request_row(self, text: str, row: Mapping[str, Any], folder: Path) -> Task | None:
+        """Return the task for an input if other cells of its row change it. Its paths are relative to `folder`."""
         return None
 
     def add_context(self, question: str, document: str, *, may_quote: bool) -> tuple[str, str]:
