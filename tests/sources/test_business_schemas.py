@@ -11,6 +11,7 @@ from shop_database import answer_with, run_script
 
 from symphony_fl.data.errors import DataError
 from symphony_fl.learning.executors.sql_guard import SqlError
+from symphony_fl.learning.skills.base import MIN_SUPPORT
 from symphony_fl.sources.databases.answers import run_query
 from symphony_fl.sources.databases.generator import Generator
 from symphony_fl.sources.databases.grammar.analytics import ANALYTICAL_FORMS
@@ -249,6 +250,55 @@ def test_cells_are_read_rightly_and_guesses_name_their_cell(sheets, name):
     assert answer_with(sheets, "?", f"SELECT {output} FROM {name}").cells == cells
     warnings = [note for note in sheets.notes if note.startswith(f"warning: {name}.csv, column")]
     assert len(warnings) == bool(row) and all(f"row {row}" in note for note in warnings)
+
+
+@pytest.mark.parametrize("storage", ["sheet", "INTEGER", "TEXT"])
+@pytest.mark.parametrize("others", [0, 1000])  # so many that the sample lacks the placeholders
+def test_placeholders_leave_a_column_numeric_and_keep_their_text(tmp_path, storage, others):
+    rows = [("pen", 9), ("desk", 1000), ("shelf", "TBD"), ("lamp", 120), ("rug", "offen"), ("mug", "")]
+    rows += [("fan", 64)] * (1 + others)
+    if storage == "sheet":
+        lines = "|".join(f"{name},{'$' * (price == 120)}{price}" for name, price in rows)
+        source = write_folder(tmp_path / "shop", {"items.csv": f"name,price|{lines}"})
+    else:
+        values = ", ".join(map(repr, rows))
+        script = f"CREATE TABLE items (name TEXT, price {storage}); INSERT INTO items VALUES {values}"
+        source = run_script(tmp_path / "a.db", script)
+    schema = load_schema(source, FULL)
+    for query, cells in {
+        "SELECT MAX(price), MIN(price) FROM items": [1000, 9],
+        "SELECT COUNT(*) FROM items WHERE price > 100": [2],
+        "SELECT AVG(price * 2) FROM items WHERE name IN ('pen', 'rug', 'mug')": [18],
+        "SELECT name FROM items ORDER BY price DESC LIMIT 1": ["desk"],
+        "SELECT name FROM items ORDER BY price LIMIT 1": ["pen"],
+        "SELECT name, price FROM items WHERE price = 'tbd'": ["shelf", "TBD"],
+    }.items():
+        answer = answer_with(schema, "?", query)
+        assert answer.cells == cells and "/*" not in answer.sql
+    assert schema.tables["items"].columns[1].kind == "number" and "items.price = offen" in str(schema.notes)
+
+
+def test_a_placeholder_leaves_a_column_of_dates(tmp_path):
+    schema = load_schema(write_folder(tmp_path, {"bills.csv": "due|31/01/2024|open|15/02/2024"}), FULL)
+    assert answer_with(schema, "?", "SELECT MIN(due), MAX(due) FROM bills").cells == [
+        "2024-01-31",
+        "2024-02-15",
+    ]
+
+
+@pytest.mark.parametrize("lines", ["9|120|ca. 40|1000", "9|120|" * 5001 + "TBD"], ids=["digits", "late"])
+def test_sorting_by_a_column_with_other_texts_is_not_sure(tmp_path, lines):
+    schema = load_schema(write_folder(tmp_path, {"items.csv": f"price|{lines}"}), FULL)
+    answer = answer_with(schema, "What is the highest price?", "SELECT MAX(price) FROM items")
+    assert "items.price has texts" in answer.sql and answer.confidence < MIN_SUPPORT
+
+
+def test_a_row_of_units_is_rejected_unlike_negative_amounts(tmp_path):
+    with pytest.raises(DataError, match=r"a\.csv, row 2: a row of units"):
+        load_schema(write_folder(tmp_path / "a", {"a.csv": "item,mass,area|,(kg),[m2]|x,5,7"}))
+    assert (
+        load_schema(write_folder(tmp_path / "b", {"b.csv": "net,tax|($3.50),(1)|5,7"})).tables["b"].size == 2
+    )
 
 
 def test_totals_are_recognized_after_an_empty_id(tmp_path):

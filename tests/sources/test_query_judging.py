@@ -6,6 +6,7 @@ import pytest
 from shop_database import answer_with, run_script
 
 from symphony_fl.learning.executors.sql_guard import SqlError
+from symphony_fl.learning.skills.base import MIN_SUPPORT
 from symphony_fl.sources.databases import candidates
 from symphony_fl.sources.databases.linking import describe_tables
 from symphony_fl.sources.databases.mismatches import _CUES, Question
@@ -121,6 +122,45 @@ def test_an_ambiguous_path_is_named_and_unsure(schema):
     answer = answer_with(schema, *ARRIVALS)
     assert answer.confidence < 0.5
     assert answer.sql.endswith("/* ambiguous join: used flights.origin_id, not flights.destination_id */")
+
+
+def test_an_ambiguous_join_is_not_sure_even_if_one_path_is_far_likelier(tmp_path):
+    script = """
+    CREATE TABLE cities (id INTEGER PRIMARY KEY, town TEXT);
+    CREATE TABLE customers (id INTEGER PRIMARY KEY, city_id REFERENCES cities);
+    CREATE TABLE orders (id INTEGER PRIMARY KEY, customer_id REFERENCES customers, city_id REFERENCES cities);
+    INSERT INTO cities VALUES (1, 'Lyon'), (2, 'Graz');
+    INSERT INTO customers VALUES (1, 1), (2, 2);
+    INSERT INTO orders VALUES (1, 1, 2), (2, 1, 2), (3, 1, 1), (4, 2, 2);
+    """
+    schema = load_schema(run_script(tmp_path / "a.db", script), Reading(composes=True))
+    query = "SELECT COUNT(*) FROM orders WHERE town = 'Lyon'"
+    answer = answer_with(schema, "How many orders came from Lyon?", query)
+    assert "ambiguous join" in answer.sql and answer.confidence < MIN_SUPPORT
+
+
+@pytest.mark.parametrize(
+    ("words", "condition", "ignored"),
+    [
+        ("from france", "", "france"),
+        ("from Peru", "", "peru"),  # no cell has it
+        ("called 'van dam'", "", "van dam"),
+        ("at 40", "", "40"),
+        ("from France or Austria", "WHERE country = 'France'", "austria"),
+        ("from Peru", "WHERE country = 'Peru'", ""),
+        ("French", "WHERE country = 'France'", ""),
+        ("in Customers", "", ""),
+    ],
+)
+def test_a_query_that_ignores_a_value_is_not_sure(schema, words, condition, ignored):
+    answer = answer_with(schema, f"How many customers are {words}?", f"{COUNT} {condition}")
+    assert ("/*" in answer.sql) == bool(ignored)
+    assert not ignored or (f"ignores '{ignored}'" in answer.sql and answer.confidence < MIN_SUPPORT)
+
+
+def test_a_query_that_selects_a_constant_is_not_sure(schema):
+    answer = answer_with(schema, "Who are the customers?", "SELECT 'Ada' FROM customers")
+    assert "selects a constant" in answer.sql and answer.confidence < MIN_SUPPORT
 
 
 def test_the_model_chooses_the_path(schema):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 import time
 from collections import Counter, deque
 from collections.abc import Iterator, Sequence
@@ -13,6 +14,7 @@ from typing import NamedTuple
 
 from sqlglot.errors import SqlglotError
 
+from symphony_fl.data.names import list_names
 from symphony_fl.learning.executors.sql import parse
 from symphony_fl.learning.executors.sql_guard import Row, SqlError
 from symphony_fl.learning.skills.base import Scorer
@@ -23,7 +25,7 @@ from symphony_fl.sources.databases.names import quote_cell, quote_name
 from symphony_fl.sources.databases.repairs import list_repairs
 from symphony_fl.sources.databases.resolver import Resolved, list_resolutions
 from symphony_fl.sources.databases.schema import PRACTICE_ROWS, Column, Schema, read_day
-from symphony_fl.sources.databases.scoring import LIMITS
+from symphony_fl.sources.databases.scoring import LIMITS, selects_constant
 from symphony_fl.sources.databases.syntax import convert_quoted_texts, write_short
 
 REPAIRED = 3  # of the likeliest completions
@@ -43,6 +45,7 @@ class Candidate(NamedTuple):
     shift : the change in the model's log-probability by a repair.
     path, share : its join path if others give other results, and that path's share of the completion's vote.
     problem : why its result is unknown, although it may be the right query.
+    doubts : why its result cannot be sure, whatever the vote.
     """
 
     origin: int
@@ -53,6 +56,7 @@ class Candidate(NamedTuple):
     path: str = ""
     share: float = 1.0
     problem: str = ""
+    doubts: tuple[str, ...] = ()
 
 
 class _Proposal(NamedTuple):
@@ -133,10 +137,37 @@ class CandidateSearch:
             if error.reason not in OVER_LIMIT:
                 raise
             return candidate._replace(problem=OVER_LIMIT[error.reason])
+        candidate = candidate._replace(doubts=tuple(self._list_doubts(query)))
         if not any(map(any, rows)):  # wrong queries agree on an empty result by accident
             signs["empty"] = 1
             return candidate._replace(result=(origin, repairs))
         return candidate._replace(result=tuple(tuple(sorted(map(repr, row))) for row in rows))
+
+    def _list_doubts(self, query: Resolved) -> Iterator[str]:
+        """Yield the reasons for which a valid query may answer another question than the one asked."""
+        if ignored := self.question.list_ignored_values(query):
+            yield f"ignores {list_names(ignored, 3)} in the question"
+        if selects_constant(self.schema, query.sql):
+            yield "selects a constant instead of a column"
+        for column in filter(self._is_mixed, dict.fromkeys(query.quantities)):
+            yield f"{column.table}.{column.name} has texts that do not count as numbers or dates"
+
+    def _is_mixed(self, column: Column) -> bool:
+        """Return whether a column of mostly numbers or dates has other texts than its placeholders, such as `12 kg`."""
+        if column.kind == "text":
+            shapes = [re.sub(r"\d", "0", str(cell)) for cell in set(column.cells) if cell]
+            numbers = [shape for shape in shapes if re.match(r"\W*0", shape)]
+            return 2 * len(numbers) > len(shapes) and len(set(shapes)) > 1  # equal shapes sort as numbers do
+        if column.kind == "other" or self.schema.is_server or not self.is_live:
+            return False
+        name = quote_name(column.name)
+        skipped = ", ".join(quote_cell(text.strip()) for text in ("", *column.placeholders))
+        is_odd = f"CAST({name} AS NUMERIC) <> {name} AND trim({name}) NOT IN ({skipped})"
+        if column.kind == "date":
+            is_odd += f" AND {name} NOT GLOB '[0-9][0-9][0-9][0-9]-*'"
+        with suppress(SqlError):  # a scan of the whole table may time out
+            return bool(self._run(f"SELECT 1 FROM main.{quote_name(column.table)} WHERE {is_odd} LIMIT 1"))
+        return False
 
     def _look_up(self, column: Column, text: str) -> list[str]:
         """Return a text's spellings in a table whose cells may not all be indexed. Raises SqlError."""

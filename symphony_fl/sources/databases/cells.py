@@ -1,9 +1,9 @@
-"""The type of a sheet's column. It holds numbers or dates if all its cells do, and each guess is reported."""
+"""The type of a sheet's column. It holds numbers or dates if all cells but placeholders do. Guesses are reported."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from datetime import date
 from functools import partial
 
@@ -13,6 +13,7 @@ from symphony_fl.sources.databases.dates import read_date, read_numeric_date, re
 from symphony_fl.sources.databases.names import is_code_column, spell_name
 
 MISSING = {"", "-", "–", "—", "na", "n/a", "#n/a", "nan", "null", "none", r"\n"}
+MAX_PLACEHOLDERS = 8  # distinct ones in a column
 YEARS_AHEAD = 20  # that a two-digit year may lie in the future
 _PROBED_TEXTS = 20
 _BIRTH_NAME = re.compile(r"birth|\b(born|dob)\b")
@@ -31,7 +32,9 @@ class SheetColumn:
         self.notes: list[str] = []
         self._location = f"{sheet}, column {name!r}"
         self._words = spell_name(name)
-        self._filled = [text for text in texts if text.lower() not in MISSING]
+        filled = [text for text in texts if text.lower() not in MISSING]
+        self._placeholders = {text: text for text in find_placeholders(filled)}
+        self._filled = [text for text in filled if text not in self._placeholders]
 
     def convert(self, marks: str) -> None:
         """Read the cells. The first of the decimal `marks` decides ambiguous numbers. Raises DataError."""
@@ -97,7 +100,7 @@ class SheetColumn:
         return ""
 
     def _accept_dates(self, readings: list[dict[str, Cell]]) -> None:
-        self.cells = readings[0]
+        self.cells = readings[0] | self._placeholders
         if problem := self._describe_conflict(readings[-1]):
             raise DataError(f"{problem}; write dates as YYYY-MM-DD")
         for pattern, advice in (
@@ -109,7 +112,7 @@ class SheetColumn:
                 self._warn(text, f"is read as {self.cells[text]!s}{advice}")
 
     def _accept_numbers(self, readings: list[dict[str, Cell]]) -> None:
-        self.cells = readings[0]
+        self.cells = readings[0] | self._placeholders
         self.type = "REAL" if float in map(type, self.cells.values()) else "INTEGER"
         if problem := self._describe_conflict(readings[-1]):
             self.notes.append(f"warning: {problem}, and is read as the former")
@@ -125,9 +128,9 @@ class SheetColumn:
             )
 
     def _describe_conflict(self, other: dict[str, Cell]) -> str:
-        for text, cell in self.cells.items():
-            if cell != other[text]:
-                return f"{self._locate(text)} may be {cell!s} or {other[text]!s}"
+        for text, cell in other.items():
+            if cell != self.cells[text]:
+                return f"{self._locate(text)} may be {self.cells[text]!s} or {cell!s}"
         return ""
 
     def _find(self, pattern: str) -> str:
@@ -138,6 +141,12 @@ class SheetColumn:
 
     def _warn(self, text: str, message: str) -> None:
         self.notes.append(f"warning: {self._locate(text)} {message}")
+
+
+def find_placeholders(cells: Collection[Cell]) -> list[str]:
+    """Return the texts without a digit among distinct cells, if they are few and the others are at least as many."""
+    texts = [cell for cell in cells if isinstance(cell, str) and not any(map(str.isdigit, cell))]
+    return texts if len(texts) <= min(MAX_PLACEHOLDERS, len(cells) / 2) else []
 
 
 def _read_number(mark: str, other: str, text: str) -> Cell:

@@ -369,6 +369,7 @@ def _index_values(schema: Schema, name: str) -> dict[Words, list[tuple[Column, l
     remote = read_server_values(schema.file, name) if schema.is_server and schema.reading.is_full else {}
     for column in table.columns:
         cells = [] if column.kind == "flag" or column.has_times else list(column.cells)
+        cells += column.placeholders
         if table.size > len(cells) and column.kind == "text":
             cells += _read_distinct(schema, column)
         if column.kind in ("text", "other"):

@@ -48,6 +48,8 @@ _ORDERS = {  # whose superlatives name a direction, and ask for no extreme
     "sorted directed": "\\w+est to (the )?\\w+est",  # "oldest" can be the highest age or the lowest date
 }
 
+_MARKED = re.compile(r"(?<!\w)[\"'“‘]([^\"'“”‘’]+)[\"'”’](?!\w)|(?<=[\w,] )([A-Z]\w{2,})")
+
 
 class _Cue(NamedTuple):
     """An operation, as regular expressions.
@@ -136,7 +138,7 @@ class Question:
 
     def __init__(self, schema: Schema, tables: list[Table], text: str) -> None:
         self.schema = schema
-        self.words = split_words(text)
+        self.words = self._written = split_words(text)
         self.terms = list_terms(text, has_topics=False)
         self.text = re.sub(r"\bat (least|most)\b", r"at_\1", " ".join(self.words))
         for order, pattern in _ORDERS.items():
@@ -157,10 +159,32 @@ class Question:
         names = [list_terms(name, has_topics=False) for one in columns for name in (one.table, one.name)]
         self.named = {term for terms in names if 2 * len(terms & self.terms) >= len(terms) for term in terms}
         self.named &= self.terms
+        known = frozenset().union(*names)
+        marked = [
+            one
+            for match in _MARKED.findall(text)
+            for one in match
+            if list_terms(one, has_topics=False) - known
+        ]
+        self._marked = set(map(split_words, marked))
 
     def has_cue(self, pattern: str) -> bool:
         """Return whether whole words of the question match a regular expression."""
         return _has_cue(pattern, self.text)
+
+    def list_ignored_values(self, query: Resolved) -> list[str]:
+        """Return the question's cells, numbers, and quoted or capitalized texts that a query does not use.
+
+        A text that is not a cell counts as used if the query may have reworded it, as `France` rewords "French".
+        """
+        tree = convert_quoted_texts(self.schema, parse(query.outline or query.sql))
+        literals = list(tree.find_all(exp.Literal))
+        texts = [split_words(node.name) for node in literals if node.is_string and _is_value(node)]
+        is_verbatim = all(contains_words(self._written, text) for text in texts if text)
+        used = [split_words(node.name) for node in literals]
+        names = {node.name for node in tree.find_all(exp.Identifier)}
+        values = self.values | self._marked if is_verbatim else self.values
+        return sorted(" ".join(value) for value in values if not _uses_value(value, used, names))
 
     def count_mismatches(self, query: Resolved) -> Counter[str]:
         """Count the names, values and operations that a query misses or adds. Raises SqlError if it is malformed."""

@@ -52,6 +52,7 @@ _NUMERIC_USES = (
     exp.Sum,
     exp.Avg,
 )
+_ARITHMETIC = (exp.Add, exp.Sub, exp.Mul, exp.Div)
 
 logging.getLogger("sqlglot").setLevel(logging.ERROR)  # it warns about candidates that the user never sees
 
@@ -69,6 +70,7 @@ class Resolved(NamedTuple):
     detour : their cost beyond that of the most plausible ones.
     outline : the short form with all tables written out, which is compared with the question.
     problem : why the query could not be completed, so that its result would mislead.
+    quantities : the columns that it sorts, bounds or computes with.
     """
 
     sql: str
@@ -78,6 +80,7 @@ class Resolved(NamedTuple):
     detour: float = 0.0
     outline: str = ""
     problem: str = ""
+    quantities: tuple[Column, ...] = ()
 
 
 @lru_cache(maxsize=4096)
@@ -126,6 +129,7 @@ def _resolve(schema: Schema, query: str, forks: Forks, look_up: LookUp | None) -
         detour=forks.detour,
         outline=outline,
         problem=max((scope.problem for scope in scopes.values()), default=""),
+        quantities=tuple(column for scope in scopes.values() for column in scope.quantities),
     )
 
 
@@ -173,6 +177,7 @@ class _Scope:
         self.guesses = 0
         self.aliases: dict[str, str] = {}
         self.columns: list[Column] = []
+        self.quantities: list[Column] = []
 
     def resolve(self, forks: Forks) -> None:
         """Bind the tables, columns and values, and add the joins and groups. Raises LookupError."""
@@ -205,8 +210,14 @@ class _Scope:
             if (node.table or len(owners) > 1) and node.table.lower() != alias.lower():
                 node.set("table", identify(alias))
             equals_number = isinstance(node.parent, exp.EQ | exp.NEQ) and node.parent.expression.is_number
-            if column.has_numerals and (equals_number or isinstance(node.parent, _NUMERIC_USES)):
-                node.replace(exp.cast(exp.func("NULLIF", node.copy(), "''"), "REAL"))
+            is_ordered = isinstance(node.parent, _NUMERIC_USES)
+            is_quantity = is_ordered or isinstance(node.parent, _ARITHMETIC)
+            if is_quantity:
+                self.quantities.append(column)
+            if (column.placeholders and is_quantity) or (
+                column.has_numerals and (equals_number or is_ordered)
+            ):
+                _convert_quantity(node, column)
         self._add_groups()
 
     def _find_table(self, name: str) -> str:
@@ -344,6 +355,16 @@ class _Scope:
         ]
         if plain and totals and not self.select.args.get("group"):
             self.select.group_by(*plain, copy=False)
+
+
+def _convert_quantity(node: Any, column: Column) -> None:
+    """Read a column as numbers or dates in one place of a query. Its placeholders become NULL, and sort last."""
+    if column.placeholders and isinstance(node.parent, exp.Ordered):
+        node.parent.set("nulls_first", False)
+    value = node.copy()
+    for text in column.placeholders or ("",):
+        value = exp.Nullif(this=value, expression=exp.Literal.string(text))
+    node.replace(value if column.kind == "date" else exp.cast(value, "REAL"))
 
 
 @lru_cache(maxsize=65536)

@@ -28,6 +28,7 @@ from symphony_fl.learning.executors.sql_functions import Cell, list_collations
 from symphony_fl.learning.executors.sql_guard import COLUMNS, Row, SqlError, SqlLimits
 from symphony_fl.learning.executors.sql_process import File
 from symphony_fl.learning.skills.datasets.row_sets import Stamp
+from symphony_fl.sources.databases.cells import MAX_PLACEHOLDERS, find_placeholders
 from symphony_fl.sources.databases.files import prepare_file, stamp_database
 from symphony_fl.sources.databases.keys import find_links
 from symphony_fl.sources.databases.names import is_code_column, quote_name, spell_name
@@ -274,15 +275,39 @@ def _read_table(database: Database, name: str, entry: Entry, reading: Reading, l
         read = ["''" if reading.is_secret(name, one) else quote_name(one) for one in names]
         for column, sample in zip(names, _sample_columns(database, name, size, read, limits), strict=True):
             conversion = ""
-            if reading.linking != "words" and (
+            placeholders: tuple[str, ...] = ()
+            if reading.composes and column not in keys:
+                placeholders = _read_placeholders(database, name, column, sample, size, limits)
+            if placeholders:
+                sample = [None if cell in placeholders else cell for cell in sample]
+            elif reading.linking != "words" and (
                 conversion := _choose_conversion(database, name, column, sample, limits)
             ):
                 (sample,) = _sample_columns(database, name, size, [conversion], limits)
             cells = tuple(cell if cell is None or is_nameable(cell) else "" for cell in sample)
             numerals = _read_numerals(column, sample) if reading.composes and column not in keys else ()
             kind = _infer_kind(column, numerals or cells, column in keys)
-            columns.append(Column(name, column, kind, numerals or cells, conversion, bool(numerals)))
+            columns.append(
+                Column(name, column, kind, numerals or cells, conversion, bool(numerals), placeholders)
+            )
     return Table(name, tuple(columns), size, tuple(entry.primary), bool(entry.view))
+
+
+def _read_placeholders(
+    database: Database, table: str, column: str, sample: list[Cell], size: int, limits: SqlLimits
+) -> tuple[str, ...]:
+    """Return the texts in the leading rows of a column of numbers or dates, unless all are blank. Raises SqlError."""
+    distinct = set(sample) - {None}
+    texts = find_placeholders(distinct)
+    values = [cell for cell in distinct if cell not in texts]
+    if _infer_kind(column, _read_numerals(column, values) or values, False) in ("text", "other"):
+        return ()
+    if size > len(sample):
+        leading = f"SELECT {quote_name(column)} AS cell FROM {quote_name(table)} LIMIT {PRACTICE_ROWS}"
+        is_text = f"typeof(cell) = 'text' AND length(cell) <= {MAX_VALUE_CHARS} AND cell NOT GLOB '*[0-9]*'"
+        query = f"SELECT DISTINCT cell FROM ({leading}) WHERE {is_text} LIMIT {MAX_PLACEHOLDERS}"
+        texts += [str(cell) for (cell,) in database.query(query, limits)]
+    return tuple(sorted(set(texts))) if any(map(str.strip, texts)) else ()
 
 
 def _choose_conversion(
@@ -387,6 +412,8 @@ def _describe_limits(tables: dict[str, Table], reading: Reading) -> Iterator[str
     ):
         if converted := [f"{one.table}.{one.name}" for one in columns if one.conversion.startswith(start)]:
             yield f"{note}: {list_names(converted, 5)}"
+    if mixed := [f"{one.table}.{one.name} = {one.placeholders[-1]}" for one in columns if one.placeholders]:
+        yield f"Ranges, sorting and sums skip placeholders: {list_names(mixed, 5)}"
     if empty := [table.name for table in tables.values() if not table.size]:
         yield f"No questions are generated about empty tables: {list_names(empty, 5)}"
     numerals = [

@@ -22,6 +22,7 @@ from symphony_fl.sources.databases.reading import Reading
 MAX_FILE_BYTES = 200 * 2**20
 _DECIMAL_COMMA = re.compile(r"-?[\d.]+,\d\d?\W*")
 _TOTAL = re.compile(r"(?i)(grand )?totals?:?|sum")
+_UNIT = re.compile(r"[(\[](?!\W*\d[\W\d]*$).+[)\]]")  # unlike a negative amount, such as (3)
 _GTFS_FILES = {"routes.txt", "trips.txt"}
 _PROSE = re.compile(r"(?i)readme|licen[cs]e")
 
@@ -90,22 +91,23 @@ def copy_sheets(files: Sequence[Path], target: sqlite3.Connection, reading: Read
             raise DataError(f"{location}, row {number}: {reason}")
         if table:
             notes += table.notes
-            notes += _check_rows(table, location)
+            _check_rows(table, location)
             notes += _copy_table(table, name, location, target, reading)
         else:
             notes.append(f"Left out (no rows): {location}")
     return {"notes": notes}
 
 
-def _check_rows(table: Table, location: str) -> Iterator[str]:
-    """Yield a warning about a first row of units. Raises DataError for a last row of totals."""
+def _check_rows(table: Table, location: str) -> None:
+    """Raise DataError for a first row of units or a last row of totals, which would count as data."""
     label = next(filter(None, table[-1].values()), "")
     if _TOTAL.fullmatch(label):
         raise DataError(
             f"{location}, row {table.numbers[-1]}: a row of totals would be counted twice; remove it"
         )
-    if all(text.lower() in MISSING or text[0] + text[-1] in ("()", "[]") for text in table[0].values()):
-        yield f"warning: {location}, row {table.numbers[0]} is counted as data; remove it if it holds units"
+    first = [text for text in table[0].values() if text.lower() not in MISSING]
+    if first and all(map(_UNIT.fullmatch, first)):
+        raise DataError(f"{location}, row {table.numbers[0]}: a row of units would count as data; remove it")
 
 
 def _copy_table(

@@ -24,7 +24,7 @@ from symphony_fl.sources.databases.sheets import copy_sheets, list_sheet_files
 from symphony_fl.storage.folders import symphony_folder
 
 MANIFEST = "_symphony_snapshot"  # a table of JSON objects: the manifest, then a server's values by table
-_SHEETS_VERSION = 2  # sheets are copied again when the rules for their cells change
+_SHEETS_VERSION = 3  # sheets are copied again when the rules for their cells change
 
 
 def locate_database(source: Path | str, reading: Reading, *, refresh: bool = False) -> Path:

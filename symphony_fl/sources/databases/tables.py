@@ -22,6 +22,7 @@ class Column:
 
     `conversion` is the SQL by which queries read it, if it has blanks for NULLs or holds Unix times.
     `has_numerals` says that its numbers are stored as text, which SQLite would sort as 1, 10, 2.
+    `placeholders` are its texts among numbers or dates, such as `TBD`, which SQLite would sort after all of them.
     """
 
     table: str
@@ -30,6 +31,7 @@ class Column:
     cells: tuple[Cell, ...] = field(compare=False, repr=False)
     conversion: str = field(default="", compare=False, repr=False)
     has_numerals: bool = field(default=False, compare=False, repr=False)
+    placeholders: tuple[str, ...] = field(default=(), compare=False, repr=False)
 
     def is_converted_in(self, sql: str) -> bool:
         """Return whether `conversion` applies to a query: unless that tests for blanks, or computes with Unix times."""

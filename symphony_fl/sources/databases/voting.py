@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from symphony_fl.data.errors import DataError
 from symphony_fl.errors import printable
-from symphony_fl.learning.skills.base import Scorer
+from symphony_fl.learning.skills.base import MIN_SUPPORT, Scorer
 from symphony_fl.learning.skills.sql.text2sql import extract_query
 from symphony_fl.sources.databases.candidates import MAX_CANDIDATES as MAX_CANDIDATES
 from symphony_fl.sources.databases.candidates import REPAIRED as REPAIRED
@@ -29,7 +29,6 @@ from symphony_fl.sources.databases.vocabulary import Vocabulary
 
 MODEL_WEIGHT = 0.5  # of a log-probability in a vote
 DOUBT = -3.15  # the log-odds that a likely query without any sign of a mistake is wrong
-MAX_AMBIGUOUS = 0.8  # share of an answer whose other join paths give other results
 MAX_NOTE_CHARS = 400
 
 
@@ -76,14 +75,15 @@ def count_votes(candidates: Sequence[Candidate], logprobs: Sequence[float]) -> T
     share = votes[winner.result] / sum(votes.values())
     logprob = logprobs[winner.origin]
 
-    notes = []
+    notes = list(winner.doubts)
     rivals = [one for one in candidates if one.result != winner.result]
     if winner.path:
         paths = [
             one.path for one in rivals if one.origin == winner.origin and one.path not in ("", winner.path)
         ]
         notes.append(f"ambiguous join: used {winner.path}, not {', nor '.join(dict.fromkeys(paths))}")
-        share = min(share, MAX_AMBIGUOUS)
+    if notes:  # the confidence is below the share, so the answer is not sure
+        share = min(share, MIN_SUPPORT)
     blocked = [
         one for one in rivals if one.problem and logprobs[one.origin] + one.shift >= logprob + winner.shift
     ]
