@@ -14,9 +14,17 @@ from urllib.parse import quote, unquote
 from symphony_fl.learning.environments.servers.settings import VARIABLE, ServerSettings, expand_variables
 
 MASK = "***"
-MIN_NAMED_LENGTH = 4  # of a value whose name marks it as a secret
-MIN_LENGTH = 12  # of any other; shorter ones are usually settings, such as "production"
-_SECRET_NAME = re.compile(r"key|token|secret|pass|pwd|auth|cred|cookie|header|sig", re.IGNORECASE)
+MIN_LENGTH = 4
+LONG = 12  # characters; a shorter secret is not masked within a longer word or number
+SWITCHES = frozenset(("true", "false", "none", "null", "enabled", "disabled"))
+# The end of a name says what its value is: API_KEY is a secret, but KEY_FILE and AUTH_MODE are settings.
+_SECRET_NAME = re.compile(
+    r"secret|passw|passphrase|credential|authorization|cookie"
+    r"|(keys?|token|pass|pwd?|auth|creds?|headers?|sig|signature|(?<![a-z])(pin|pat))[\W\d_]*$",
+    re.IGNORECASE,
+)
+# A random text, under any name: a long run of letters and digits, or a UUID.
+_RANDOM = re.compile(r"(?=[a-z]*\d)[a-z\d]{12}|[a-z]{20}|[\da-f]{8}(-[\da-f]{4}){3}", re.IGNORECASE)
 _PASSWORD = re.compile(r"://[^/:@\s]*:([^/\s]+)@")
 _ASSIGNMENT = re.compile(r"([\w-]+)=([^&;\s]+)")
 
@@ -27,11 +35,10 @@ class Secrets:
     def __init__(self, settings: ServerSettings) -> None:
         spellings = set()
         for name, value in _list_candidates(settings):
-            shortest = MIN_NAMED_LENGTH if _SECRET_NAME.search(name) else MIN_LENGTH
-            is_path = os.path.isabs(value) and (os.path.exists(value) or not _SECRET_NAME.search(name))
-            if len(value) >= shortest and not is_path:
+            if _is_secret(name, value):
                 spellings |= {value, unquote(value), quote(value, safe=""), json.dumps(value)[1:-1]}
-        self._spellings = sorted(spellings, key=lambda text: (-len(text), text))
+        ordered = sorted(spellings, key=lambda text: (-len(text), text))
+        self._patterns = [re.compile(_build_pattern(text)) for text in ordered]
 
     def mask(self, value: Any) -> Any:
         """Return a text or a JSON value without the secrets."""
@@ -39,9 +46,24 @@ class Secrets:
             return {key: self.mask(item) for key, item in value.items()}
         if isinstance(value, list):
             return list(map(self.mask, value))
-        for secret in self._spellings if isinstance(value, str) else ():
-            value = value.replace(secret, MASK)
+        for pattern in self._patterns if isinstance(value, str) else ():
+            value = pattern.sub(MASK, value)
         return value
+
+
+def _is_secret(name: str, value: str) -> bool:
+    """Return whether a value's name or form marks it as a secret."""
+    if len(value) < MIN_LENGTH or value.casefold() in SWITCHES:
+        return False
+    if _SECRET_NAME.search(name):
+        return not (os.path.isabs(value) and os.path.exists(value))
+    return bool(_RANDOM.search(value)) and not os.path.isabs(value)
+
+
+def _build_pattern(secret: str) -> str:
+    """Return the pattern of a secret. A short one may follow an escape, such as a line break in JSON."""
+    text = re.escape(secret)
+    return text if len(secret) >= LONG else rf"(?:(?<![^\W_])|(?<=\\[nrt])|(?<=%\w\w)){text}(?![^\W_])"
 
 
 def _list_candidates(settings: ServerSettings) -> Iterator[tuple[str, str]]:
@@ -58,4 +80,4 @@ def _list_candidates(settings: ServerSettings) -> Iterator[tuple[str, str]]:
         yield from (("password", password) for password in _PASSWORD.findall(value))
         yield from _ASSIGNMENT.findall(value)
     for segment in expand_variables(settings.url, Path("/")).split("/")[3:]:
-        yield "", segment
+        yield "key" if len(segment) >= LONG else "", segment  # a hosted server's address may be its only key
