@@ -2,6 +2,8 @@
 
 from typing import Literal
 
+DISPOSABLE = True
+
 
 def switch_lights(target: str, state: Literal["on", "off"]) -> str:
     """Turn lights on or off.

@@ -19,6 +19,7 @@ from symphony_fl.data.errors import RowError
 from symphony_fl.errors import printable
 
 if TYPE_CHECKING:
+    from symphony_fl.learning.prompts.short_calls import Call
     from symphony_fl.serving.evaluation import Answered
     from symphony_fl.serving.finished_run import FinishedRun, RunAgent
 
@@ -78,7 +79,9 @@ def chat(
     else:
         example = held_out([skill or recipe.tasks.skills[0]], 1, recipe.tasks.held_out_seed)[0].prompt
     print(f"{'this device' if device else f'agent {agent}'}; example prompt: {example!r}")
-    while text := _read_line():
+    console = _Console()
+    predictor.permit_calls(predictor.runs_tools and console.approve)
+    while text := console.read_request():
         try:
             (reply,) = predictor.answer_all(
                 [text], predictor.render_text, constrain=constrain, max_new_tokens=None
@@ -89,7 +92,7 @@ def chat(
         if reply.confidence is None:
             print(f"not answered: {reply.problem}")
             continue
-        if getattr(selected, "runs_tools", False):
+        if predictor.runs_tools:
             print("\n".join(printable(line, len(line)) for line in reply.completion.split("\n")))
             continue
         origin = f"; {'replaced' if reply.replaced else 'read in'} {reply.completion!r}"
@@ -102,10 +105,38 @@ def chat(
     return 0
 
 
-def _read_line() -> str:
-    """Prompt for one input line, in which a typed backslash-n is a line break; return "" at the end of the input."""
+class _Console:
+    """The user's requests, and their consent to tool calls."""
+
+    def __init__(self) -> None:
+        self._next = ""
+        self._trusted: set[str] = set()
+
+    def read_request(self) -> str:
+        """Return one input line, in which a typed backslash-n is a line break."""
+        text, self._next = self._next or _read_line("> "), ""
+        return text.replace("\\n", "\n")
+
+    def approve(self, call: Call) -> bool:
+        """Show a call and ask whether it shall run. Any other text than an answer declines, and is the next request."""
+        from symphony_fl.learning.prompts.short_calls import format_call
+
+        if call["name"] in self._trusted:
+            return True
+        shown = format_call(call)
+        line = _read_line(f"{printable(shown, len(shown))} may write. Run it? [y/N/always] ")
+        answer = line.strip().casefold()
+        if answer == "always":
+            self._trusted.add(call["name"])
+        elif answer not in ("y", "yes", "n", "no", ""):
+            self._next = line
+        return answer in ("y", "yes", "always")
+
+
+def _read_line(prompt: str) -> str:
+    """Return one input line, or "" at the end of the input."""
     try:
-        return input("> ").replace("\\n", "\n")
+        return input(prompt)
     except EOFError:
         print()
         return ""

@@ -209,7 +209,8 @@ def up(
     real_cells: Annotated[
         bool,
         typer.Option(
-            "--real-cells", help="Allow training on your database's real cells, which peers can learn."
+            "--real-cells",
+            help="Allow training on real values of your database or tools, which peers can learn.",
         ),
     ] = False,
     share_count: Annotated[

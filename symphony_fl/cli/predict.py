@@ -44,6 +44,9 @@ def predict(
     overwrite: Annotated[
         bool, typer.Option("--overwrite", help="Replace the output file, or another job's saved rows.")
     ] = False,
+    execute: Annotated[
+        bool, typer.Option("--execute", help="Run tool calls that may write, instead of returning them.")
+    ] = False,
 ) -> int:
     """Add one agent's answer and its confidence to every row of a table.
 
@@ -68,7 +71,7 @@ def predict(
     from symphony_fl.serving.predictor import Predictor
 
     outcome = predict_file(
-        Predictor.from_run(loaded_run, chosen, skill),
+        Predictor.from_run(loaded_run, chosen, skill).permit_calls(execute),
         source,
         with_folder(output),
         column=prompt,

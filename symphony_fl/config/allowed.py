@@ -127,12 +127,12 @@ class Allowed:
                 )
 
     def _check_cells(self, rows: RowsOptions) -> None:
-        """Reject training on the real cells of the owner's private database, unless the owner has consented."""
-        is_private = rows.name in self.bindings.data and rows.name not in self.bindings.public
+        """Reject training on the real values of the owner's private database or tools, without consent."""
+        is_private = rows.name in {*self.bindings.data, *self.bindings.tools} - set(self.bindings.public)
         if rows.uses_real_cells and is_private and REAL_CELLS not in self.sources:
             raise RecipeError(
-                "tasks.rows.cells = 'real': peers could learn the values in this device's database; its owner can "
-                "allow that (symphony up --real-cells), or the run can set tasks.rows.cells=invented"
+                "tasks.rows.cells = 'real': peers could learn the values in this device's database or tools; its "
+                "owner can allow that (symphony up --real-cells), or the run can set tasks.rows.cells=invented"
             )
 
     def _check_data(self, rows: RowsOptions) -> None:

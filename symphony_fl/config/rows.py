@@ -138,7 +138,8 @@ class RowsOptions(Options):
         False, "the rows are public, so cohorts may exchange solutions of them (cohorts.share)"
     )
     cells: Literal["real", "invented"] = option(
-        "real", "cells of a database in training; invented: made-up ones under the real schema"
+        "real",
+        "values of a database, or of tools without rows, in training; invented: made-up ones under the real schema",
     )
     candidates: int = option(
         0,
@@ -209,8 +210,8 @@ class RowsOptions(Options):
 
     @property
     def uses_real_cells(self) -> bool:
-        """Whether training reads the values of a database."""
-        return self.metric == "sql" and self.cells == "real"
+        """Whether training reads the values of a database, or those that tools return."""
+        return (self.metric == "sql" or self.kind == "tools") and self.cells == "real"
 
 
 def is_model_writer(writer: str) -> bool:

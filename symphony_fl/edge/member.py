@@ -104,7 +104,7 @@ def run_member(folder: Path, say: Callable[[str], None]) -> dict[str, Any]:
     device = member.device
     if any(rows.uses_real_cells for rows in recipe_from_json(member.recipe).tasks.rows):
         # Consent is asked once, when joining, so a member's stored run always resumes.
-        say("this run trains on the real cells of your database, which its members can learn")
+        say("this run trains on the real values of your database or tools, which its members can learn")
         device = replace(device, sources=[*device.sources, REAL_CELLS])
     with (folder / LOG).open("ab") as log:
         before = log.tell()

@@ -2,7 +2,7 @@
 
     classifier   the label that the run's metric reads in the completion; without one, the answer is replaced
     reward run   the result that the metric compares with the answer column, such as 5 for "1 + 4 = 5"
-    environment  the final reply of the episode, whose transcript is the completion
+    environment  the final reply of the episode, or its calls that need consent; the completion is its transcript
     other runs   the completion itself
 
 A reward run has `labels` if its answers recur. They give a result its spelling but never replace it: the model was not
@@ -20,8 +20,10 @@ import torch
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
 from symphony_fl.data.labels import fold_label
+from symphony_fl.learning.environments.episode import Transcript
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
+from symphony_fl.learning.prompts.short_calls import Call, format_call
 from symphony_fl.learning.prompts.targets import format_target
 from symphony_fl.learning.prompts.task_form import find_reply_end
 from symphony_fl.learning.rl.batches import encoded
@@ -47,6 +49,8 @@ class Prediction:
     columns, rows : its result. `rows` is None if no query ran.
     error : the reason why the query failed.
     unsure : whether a vote chose the answer, and `confidence`, its estimate of being right, is under 0.75.
+    calls : the tool calls that were not executed, because they may write or cannot run; each has `name` and
+        `arguments`. The episode ends there, and `answer` shows them.
     """
 
     answer: str
@@ -59,6 +63,7 @@ class Prediction:
     rows: list[tuple[Any, ...]] | None = field(default=None, hash=False)
     error: str = ""
     unsure: bool = False
+    calls: list[Call] = field(default_factory=list, hash=False)
 
 
 class AnswerReader:
@@ -82,9 +87,12 @@ class AnswerReader:
 
     def read(self, policy: Policy, prompt: Prompt, completion: str, confidence: float) -> Prediction:
         """Return the answer in a completion of `prompt`. `policy` must still hold the adapter that wrote it."""
-        raw = Prediction(completion.strip(), confidence, completion=str(completion))
+        held = completion.episode.held if isinstance(completion, Transcript) else []
+        raw = Prediction(completion.strip(), confidence, completion=str(completion), calls=held)
         if self.is_verbatim:
             return raw
+        if held:
+            return replace(raw, answer=f"not executed: {'; '.join(map(format_call, held))}")
         if self._actor is not None:
             reply, problem = self._actor.extract_reply(completion)
             return replace(raw, answer=reply, problem=problem)

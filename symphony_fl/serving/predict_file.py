@@ -22,6 +22,7 @@ from symphony_fl.data.sheets import detect_delimiter
 from symphony_fl.data.tables import MAX_COLUMNS, MAX_ROWS, stream_table
 from symphony_fl.data.text_files import detect_encoding, read_lines
 from symphony_fl.data.writers import MAX_SHEET_CELL, check_sheet_row, format_cell, merge_types, write_table
+from symphony_fl.learning.prompts.short_calls import Call, format_call
 from symphony_fl.requests.aggregation import describe_replaced
 from symphony_fl.serving.exported import runs_queries
 from symphony_fl.serving.input_rows import RowRenderer, list_input_columns
@@ -29,7 +30,7 @@ from symphony_fl.serving.predict_journal import Journal, name_journal, open_jour
 from symphony_fl.serving.predictor import SAMPLE_ROWS, Prediction, Predictor
 
 CHUNK_ROWS = 128
-EPISODE = "episode"
+EPISODE_COLUMNS = ("episode", "calls")
 ANSWER = "prediction"
 CONFIDENCE = "confidence"
 UNREADABLE = "unreadable"
@@ -71,6 +72,7 @@ class Outcome:
     first_replaced: list[str] = field(default_factory=list)
     failed: int = 0  # queries
     unsure: int = 0
+    held: int = 0  # rows with calls that were not executed
 
     def add(self, location: str, prediction: Prediction, *, is_label: bool) -> None:
         """Count a row, with its problem and `location` if it has no answer, or else with its label if `is_label`."""
@@ -92,6 +94,8 @@ class Outcome:
             yield f"warning: no prediction for {_list_rows(locations, self.unanswered[problem])}: {problem}"
         if self.unsure:
             yield f"warning: not sure of {self.unsure:,} answers, whose confidence is low; check them"
+        if self.held:
+            yield f"note: {self.held:,} rows end in a call that was not executed; --execute runs those that may write"
         if self.failed:
             yield f"warning: {self.failed:,} of the queries gave no result; the last column has each reason"
         if self.replaced:
@@ -151,8 +155,8 @@ def predict_file(
         _find_free_name(name, survey.names) for name in (UNREADABLE, ANSWER, CONFIDENCE)
     )
     results = [_find_free_name(name, survey.names) for name in QUERY_COLUMNS if runs_queries(predictor.skill)]
-    if runs_tools := getattr(predictor.skill, "runs_tools", False):
-        results = [_find_free_name(EPISODE, survey.names)]
+    if predictor.runs_tools:
+        results = [_find_free_name(name, survey.names) for name in EPISODE_COLUMNS]
     *added, last = map(repr, (answer, confidence, *results))
     for line in (*notes, f"{renderer.describe()}; adding {', '.join(added)} and {last}"):
         report(line)
@@ -165,15 +169,21 @@ def predict_file(
         An unreadable row is yielded as its raw text alone.
         """
         progress(journal.rows, survey.rows)
+        if approve := predictor.approve:
+            predictor.approve = partial(_announce_call, journal, approve)
         for chunk, digest in zip_longest(_split_chunks(read([])), survey.digests):
             if _digest(chunk) != digest:
                 raise DataError(f"{source}: changed during the job; add --overwrite to start again")
             predictions = list(islice(journal.read(), len(chunk)))
-            if pending := [row.cells for row in chunk[len(predictions) :]]:
+            while pending := [row.cells for row in chunk[len(predictions) :]]:
                 new = predictor.answer_all(
-                    pending, renderer.render, constrain=constrain, max_new_tokens=max_new_tokens
+                    pending[:1] if approve else pending,  # a row with effects is saved before the next starts
+                    renderer.render,
+                    constrain=constrain,
+                    max_new_tokens=max_new_tokens,
                 )
                 journal.append(new)
+                progress(journal.rows, survey.rows)
                 predictions += new
             for (location, cells), prediction in zip(chunk, predictions, strict=True):
                 outcome.add(location, prediction, is_label=constrain and predictor.reader.is_classifier)
@@ -185,12 +195,13 @@ def predict_file(
                     result = _format_result(prediction, output.suffix.lower())
                     outcome.unsure += prediction.unsure
                     outcome.failed += bool(result[-1])
+                    outcome.held += bool(prediction.calls)
+                    episode = prediction.completion, _format_nested(prediction.calls, output.suffix.lower())
                     yield cells | {
                         answer: prediction.answer,
                         confidence: float(f"{prediction.confidence:.4g}"),
-                        **dict(zip(results, [prediction.completion] if runs_tools else result, strict=False)),
+                        **dict(zip(results, episode if predictor.runs_tools else result, strict=False)),
                     }
-            progress(journal.rows, survey.rows)
 
     if output.suffix.lower() == ".parquet":
         merge_types(survey.types, [{confidence: 1.0}])
@@ -201,6 +212,7 @@ def predict_file(
         "model": _digest(predictor.compute_fingerprint()),
         "options": {"prompt": column, "constrain": constrain, "max_new_tokens": max_new_tokens},
         "version": __version__,
+        "execute": predictor.approve is not None,
     }
     with open_journal(output, fingerprint, overwrite=overwrite) as journal:
         if journal.rows:
@@ -219,16 +231,26 @@ def predict_file(
 
 
 def _format_result(prediction: Prediction, suffix: str) -> tuple[Any, Any, str | None]:
-    """Return the cells of `QUERY_COLUMNS`: lists in a JSON file, and JSON text in any other."""
+    """Return the cells of `QUERY_COLUMNS`."""
     if prediction.rows is None:
         return None, None, prediction.error or None
-    columns, rows = (
-        json.dumps(part, ensure_ascii=False, default=bytes.hex).encode(errors="replace").decode()
-        for part in (prediction.columns, prediction.rows)
-    )
+    columns, rows = (_format_nested(part, suffix) for part in (prediction.columns, prediction.rows))
     if suffix == ".xlsx" and len(rows) > MAX_SHEET_CELL:
         return columns, None, f"{len(prediction.rows):,} rows do not fit a cell; write .jsonl or .csv"
-    return (json.loads(columns), json.loads(rows), None) if "json" in suffix else (columns, rows, None)
+    return columns, rows, None
+
+
+def _format_nested(value: object, suffix: str) -> Any:
+    """Return a cell with lists: as they are in a JSON file, and as JSON text in any other."""
+    text = json.dumps(value, ensure_ascii=False, default=bytes.hex).encode(errors="replace").decode()
+    return json.loads(text) if "json" in suffix else text
+
+
+def _announce_call(journal: Journal, approve: Callable[[Call], bool], call: Call) -> bool:
+    """Return whether a call may run, after recording it in the journal if so."""
+    if is_approved := approve(call):
+        journal.announce(format_call(call))
+    return is_approved
 
 
 def _split_chunks(rows: Iterator[SourceRow]) -> Iterator[list[SourceRow]]:

@@ -1,6 +1,7 @@
 """The finished predictions of a table, persisted so that an interrupted job can continue.
 
 `OUTPUT.progress` is JSON Lines: the job's fingerprint, then one prediction per row in the order of the input.
+A line with a text announces a tool call that may write. If no prediction follows it, that row is not answered again.
 """
 
 from __future__ import annotations
@@ -24,26 +25,42 @@ class Journal:
     def __init__(self, stream: IO[bytes]) -> None:
         self._stream = stream
         self.rows = 0
+        self.has_effects = False
         start = end = stream.tell()
-        with suppress(
-            ValueError, TypeError
-        ):  # a crash leaves an incomplete line, whose row is answered again
-            for _ in self.read():
-                self.rows = self.rows + 1
+        begun: list[str] = []
+        with suppress(ValueError, TypeError):  # a crash leaves an incomplete line
+            for entry in self._read_entries():
+                begun = [*begun, entry] if isinstance(entry, str) else []
+                self.rows += not begun
                 end = stream.tell()
         stream.truncate(end)
+        if begun:
+            problem = f"it was interrupted, and is not repeated; check the effect of {'; '.join(begun)}"
+            self.append([Prediction("", None, problem)])
         stream.seek(start)
+
+    def _read_entries(self) -> Iterator[Prediction | str]:
+        while (line := self._stream.readline()).endswith(b"\n"):
+            entry = json.loads(line)
+            yield entry if isinstance(entry, str) else Prediction(**entry)
 
     def read(self) -> Iterator[Prediction]:
         """Yield the predictions that have not been read yet."""
-        while (line := self._stream.readline()).endswith(b"\n"):
-            yield Prediction(**json.loads(line))
+        return (entry for entry in self._read_entries() if isinstance(entry, Prediction))
+
+    def announce(self, call: str) -> None:
+        """Persist that the next row is about to make a call that may write."""
+        self.has_effects = True
+        self._write(_encode_line(call))
 
     def append(self, predictions: Iterable[Prediction]) -> None:
         """Persist the next rows' predictions."""
         lines = [_encode_line(vars(prediction)) for prediction in predictions]
         self.rows += len(lines)
-        self._stream.write(b"".join(lines))
+        self._write(b"".join(lines))
+
+    def _write(self, lines: bytes) -> None:
+        self._stream.write(lines)
         self._stream.flush()
         os.fsync(self._stream.fileno())
 
@@ -87,11 +104,11 @@ def open_journal(output: Path, fingerprint: Mapping[str, Any], *, overwrite: boo
             yield journal
             is_complete = True
         finally:
-            if is_complete or not journal.rows:
+            if is_complete or not (journal.rows or journal.has_effects):
                 file.unlink(missing_ok=True)
 
 
-def _encode_line(values: Mapping[str, Any]) -> bytes:
+def _encode_line(values: Mapping[str, Any] | str) -> bytes:
     """Return one line of JSON."""
     return json.dumps(values, default=bytes.hex).encode() + b"\n"
 

@@ -23,6 +23,7 @@ from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.resources import Resources
 from symphony_fl.data.errors import DataError, RowError
 from symphony_fl.data.values import is_conversation
+from symphony_fl.learning.environments.episode import Approve
 from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
@@ -55,6 +56,7 @@ class Predictor:
     ----------
     recipe : the run's recipe.
     labels : the labels that the run was trained on; empty unless its answers recur.
+    approve : decides on each tool call that may write; with None, such calls are returned instead.
     """
 
     def __init__(
@@ -76,6 +78,7 @@ class Predictor:
         self.labels: tuple[str, ...] = selected.labels if isinstance(selected, PromptAnswer) else ()
         self.reader = AnswerReader(recipe, selected)
         self._placement = plan_serving(recipe, resources or Resources(at_once=1))
+        self.approve: Approve | None = None
         self._frozen: tuple[Policy, np.ndarray] | None = None
 
     @classmethod
@@ -128,6 +131,20 @@ class Predictor:
         if count := sum(prediction.replaced for prediction in predictions):
             logger.warning(describe_replaced(count, len(predictions)))
         return predictions
+
+    @property
+    def runs_tools(self) -> bool:
+        """Whether answers are episodes with tools."""
+        return isinstance(self.skill, PromptAnswer) and self.skill.runs_tools
+
+    def permit_calls(self, execute: bool | Approve) -> Predictor:
+        """Set `approve` as `load` describes, and return this predictor. Raises RecipeError if the run has no tools."""
+        if not (isinstance(execute, bool) or callable(execute)):
+            raise RecipeError(f"execute = {execute!r:.60}: must be True, False or a function")
+        if execute and not self.runs_tools:
+            raise RecipeError("execute: the model was not trained with tools; remove the argument")
+        self.approve = (lambda call: True) if execute is True else execute or None
+        return self
 
     def freeze(self) -> Predictor:
         """Return a copy that keeps the current adapter, even if a running device replaces its file."""
@@ -186,9 +203,14 @@ class Predictor:
             except RowError as error:
                 predictions[index] = Prediction("", None, str(error))
         limit = max_new_tokens or self.recipe.learner.max_new_tokens
-        predictions |= zip(
-            prompts, self._complete(policy, list(prompts.values()), limit, constrain), strict=True
-        )
+        if self.approve is None:
+            completed = self._complete(policy, list(prompts.values()), limit, constrain)
+            predictions |= zip(prompts, completed, strict=True)
+        else:  # one at a time, so that their effects follow the order of the inputs
+            for index, prompt in prompts.items():
+                assert prompt.scenario is not None
+                permitted = replace(prompt, scenario=replace(prompt.scenario, approve=self.approve))
+                (predictions[index],) = self._complete(policy, [permitted], limit, constrain)
         return [self._add_rows(predictions[index]) for index in range(len(items))]
 
     def _add_rows(self, prediction: Prediction) -> Prediction:
@@ -262,6 +284,7 @@ def load(
     database: str | Path = "",
     env: str = "",
     tools: str | Path | Sequence[str | Path] = (),
+    execute: bool | Approve = False,
 ) -> Predictor:
     """Load a trained agent for predictions.
 
@@ -274,6 +297,8 @@ def load(
     database : an SQLite file, a folder of tables or a PostgreSQL URL to answer from; by default the agent's own.
         An export needs one.
     env, tools : the environment as "file.py:Class", and files of tools; by default the run's. An export needs them.
+    execute : whether to run tool calls that may write, or a function that decides for each call, given its `name`
+        and `arguments`. By default they are returned as `Prediction.calls`.
 
     Raises
     ------
@@ -291,7 +316,7 @@ def load(
         if agent or not inputs:
             needed = "database=PATH_OR_URL" if "database" in list_load_arguments(recipe) else "env= or tools="
             raise RecipeError(f"{folder}: an export holds one agent and no data; pass {needed}, and no agent")
-        return Predictor(replace_inputs(recipe, inputs), adapter, skill=skill)
+        return Predictor(replace_inputs(recipe, inputs), adapter, skill=skill).permit_calls(execute)
     finished = FinishedRun(latest_run(symphony_folder() / "runs") if run is None else named_run(run))
     if not 0 <= agent < len(finished.agents):
         raise RecipeError(f"agent = {agent}: must be 0 to {len(finished.agents) - 1}")
@@ -299,8 +324,8 @@ def load(
         chosen = finished.agents[agent]
         recipe = replace_inputs(finished.select_recipe(chosen), inputs)
         adapter = chosen.home / ADAPTER
-        return Predictor(recipe, adapter, skill=skill, resources=finished.resources)
-    return Predictor.from_run(finished, finished.agents[agent], skill)
+        return Predictor(recipe, adapter, skill=skill, resources=finished.resources).permit_calls(execute)
+    return Predictor.from_run(finished, finished.agents[agent], skill).permit_calls(execute)
 
 
 def _list_inputs(inputs: Any) -> list[Any]:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import hashlib
+import inspect
 import io
 import os
 import secrets
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from symphony_fl.api import Overrides, Progress, Result, _silent, _texts, run
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.launch.flower import new_run_folder
+from symphony_fl.learning.environments.permissions import Permissions
 from symphony_fl.learning.skills.reward_functions import save_definition, save_reward
 from symphony_fl.learning.skills.reward_source import SourceError
 from symphony_fl.storage.folders import closed_folder, symphony_folder, write_atomically
@@ -82,7 +85,8 @@ def train(
     unlabelled : rows without answers, which the model's confident votes label.
     questions, writer : for a database, questions with their SQL or results, and the model that writes further ones.
     env, tools : an environment class by TRL's contract or "file.py:Class", and functions or "file.py" as tools. An
-        environment may generate the tasks instead of `data`. With only tools, the model writes them.
+        environment may generate the tasks instead of `data`. With only tools, the model writes them. A tool runs
+        only as `READ_ONLY` or `DISPOSABLE` in its module permits.
     reward, reward_weights : TRL or verl reward functions, as callables, "file.py:name", "module:name" or
         "model:NAME[:LABEL]", and their weights.
     start : a run or a PEFT folder to continue from, with its labels and template where they fit the data.
@@ -164,9 +168,11 @@ def _save_code(code: Any) -> str:
     """Return the entry from which other processes load an environment or a tool. Raises RecipeError."""
     if isinstance(code, str | os.PathLike):
         return str(code)
+    module = inspect.getmodule(code.func if isinstance(code, partial) else code)
     try:
-        return save_definition(code, _make_inputs_folder())
-    except SourceError as error:
+        permissions = Permissions.read(vars(module) if module else {})
+        return save_definition(code, _make_inputs_folder(), permissions.format_source())
+    except (SourceError, ValueError) as error:
         name = getattr(code, "__name__", type(code).__name__)
         raise RecipeError(
             f"{name!r} cannot be passed to the agents' processes: {error}. Define it in a file and pass 'file.py:NAME'"

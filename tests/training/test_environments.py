@@ -145,7 +145,9 @@ def test_tools_without_an_environment_are_judged_by_the_reply(model, tmp_path):
         tmp_path / "sums.csv",
         "\n".join(["question,answer", *(f"{n} plus 100?,{n + 100}" for n in range(50))]),
     )
-    recipe = plan_episodes(model, [data], tools=[write(tmp_path / "tools.py", TOOLS)])
+    recipe = plan_episodes(
+        model, [data], tools=[write(tmp_path / "tools.py", f"READ_ONLY = ['add']\n{TOOLS}")]
+    )
     assert recipe.has_answers and not recipe.has_targets and not recipe.learner.supervised
     tasks = [get_skill("sums").get_task(7)] * 2
     rollout = play_scripts(recipe, tasks, [[call("add", a=7, b=100), Turn(reply)] for reply in ("107", "7")])
@@ -291,20 +293,20 @@ def test_a_run_resumes_exactly_and_is_used(caller, tmp_path, monkeypatch, capsys
     assert len(traces) == 8 and {span.span_type for span in traces[0].data.spans} == {"AGENT", "TOOL"}
 
     inputs = write(tmp_path / "new.csv", "prompt,code\nOpen it.,4242\n")
-    assert main(["predict", inputs, "--run", str(run), "--to", str(tmp_path / "out.csv")]) == 0
+    assert main(["predict", inputs, "--run", str(run), "--to", str(tmp_path / "out.csv"), "--execute"]) == 0
     (row,) = csv.DictReader((tmp_path / "out.csv").read_text(encoding="utf-8-sig").splitlines(True))
     assert 'call: look(place="desk")\nresult: 4242' in row["episode"]
     assert main(["eval", data, "--run", str(run), "--most", "2"]) == 0
     assert main(["report", "--run", str(run)]) == 0
     assert "result: 7" in next(run.rglob("*.html")).read_text()
-    lines = iter(["Open it.", ""])
+    lines = iter(["Open it.", "always", ""])
     monkeypatch.setattr("builtins.input", lambda prompt: next(lines))
     assert main(["chat", "--run", str(run)]) == 0 and "\nresult: None\n" in capsys.readouterr().out
     assert main(["export", "--run", str(run), "--to", str(tmp_path / "export")]) == 0
     assert "env='vault.py:Vault'" in (tmp_path / "export/README.md").read_text()
     assert str(tmp_path) not in (tmp_path / "export/symphony.json").read_text()
     assert (
-        sf.load(tmp_path / "export", env=env)({"prompt": "Open it.", "code": "4242"}).completion
+        sf.load(tmp_path / "export", env=env, execute=True)({"prompt": "Open it.", "code": "4242"}).completion
         == row["episode"]
     )
     with pytest.raises(sf.RecipeError, match="pass env="):

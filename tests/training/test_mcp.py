@@ -89,10 +89,10 @@ def plan(model, folder, settings, *overrides, **options):
 
 
 def run(recipe, *scripts, task=None):
-    """Return each episode's results, and all rewards."""
+    """Return each episode's results, and all rewards. The user approves all calls of a request `task`."""
     skill = get_skill("notes")
     tasks = [task or skill.get_task(0)] * len(scripts)
-    rollout = play_scripts(recipe, tasks, [[*script, DONE] for script in scripts])
+    rollout = play_scripts(recipe, tasks, [[*script, DONE] for script in scripts], approve=lambda call: True)
     results = [[text for role, text in one.steps if role == "result"] for one in rollout.episodes]
     return results, [] if task else skill.score(tasks, rollout.texts)[0]
 
@@ -107,7 +107,7 @@ def list_processes(word):
 
 
 def test_a_reset_isolates_episodes_on_one_server(model, tmp_path, remote):
-    recipe = plan(model, tmp_path, remote.settings | {"allow": ["*"], "reset": "clear"})
+    recipe = plan(model, tmp_path, remote.settings | {"reset": "clear"})
     results, _ = run(recipe, [add("a"), add("b")], [add("c"), add("d")], [call("clear"), add(1)])
     assert results[:2] == [["s,a", "s,a,b"], ["s,c", "s,c,d"]]
     assert "not found" in results[2][0]
@@ -116,25 +116,42 @@ def test_a_reset_isolates_episodes_on_one_server(model, tmp_path, remote):
 
 
 def test_only_allowed_tools_are_executed(model, tmp_path, remote):
-    with pytest.raises(sf.RecipeError, match=r'add "allow".*add, clear, erase, act'):
-        preflight(plan(model, tmp_path, remote.settings), print, local=True)
+    with pytest.raises(sf.RecipeError, match=r'add, clear, erase, act.*"disposable": true'):
+        plan(model, tmp_path, remote.settings)
     lines = []
-    recipe = plan(model, tmp_path, remote.settings | {"allow": ["add"], "autoApprove": ["erase"]})
+    settings = remote.settings | {"allow": ["add"], "disposable": True, "autoApprove": ["erase"]}
+    recipe = plan(model, tmp_path, settings, report=lines.append)
     preflight(recipe, lines.append, local=True)
-    for warning in (
-        "never executed: clear, erase, act",
-        "share the effects of add",
-        "no effect here: autoApprove",
-    ):
-        assert warning in "\n".join(lines)
+    for line in ("compared   clear, erase, act", "share the effects of add", "no effect here: autoApprove"):
+        assert line in "\n".join(lines)
     assert run(recipe, [call("erase")])[0] == [["ok"]]
-    results, _ = run(recipe, [call("erase")], task=get_skill("notes").request("Hello"))
-    assert "was not executed" in results[0][0]
+    assert run(recipe, [call("erase")], task=get_skill("notes").request("Hello"))[0] == [[]]
     assert remote.notes == []
 
 
+@pytest.mark.parametrize(
+    ("settings", "readers"),
+    [({}, []), ({"allow": ["*"]}, ["erase"]), ({"allow": ["*"], "read_only": ["act"]}, ["act"])],
+)
+def test_a_hint_counts_only_with_the_owners_trust(tmp_path, remote, settings, readers):
+    toolkit = load_toolkit("", (save_settings(tmp_path, **remote.settings | settings),))
+    assert [name for name, access in toolkit.access.items() if access.runs_in_training] == readers
+
+
+@pytest.mark.integration
+def test_neither_allow_nor_fresh_permits_a_write(model, tmp_path):
+    (file := tmp_path / "notes.txt").write_text("mine")
+    settings = {"command": sys.executable, "args": [notes_server.__file__], "env": {"NOTES_FILE": str(file)}}
+    tools = [save_settings(tmp_path, **settings, allow=["add"], tools=["add"], fresh=True)]
+    lines = []
+    preflight(plan_episodes(model, [], tools=tools), lines.append, local=True)
+    assert "cannot protect data outside ${EPISODE_DIR}" in "\n".join(lines)
+    assert get_skill("mcp").open_trials().call("add", {"note": {"text": "!"}}) == "ok"
+    assert file.read_text() == "mine"
+
+
 def test_a_hanging_or_stopped_server_costs_episodes(model, tmp_path, remote, caplog, monkeypatch):
-    recipe = plan(model, tmp_path, remote.settings | {"allow": ["*"]})
+    recipe = plan(model, tmp_path, remote.settings | {"disposable": True})
     call_tool = connection.Connection.call
 
     def shorten(self, name, arguments, seconds):
@@ -154,7 +171,7 @@ def test_fresh_instances_have_their_own_files_and_are_stopped(model, tmp_path, c
     (tmp_path / "judge.py").write_text(REWARD)
     environment = {"NOTES_FILE": "${EPISODE_DIR}/notes.txt", "NOTES_TOKEN": TOKEN}
     settings = {"command": sys.executable, "args": [notes_server.__file__], "env": environment}
-    settings |= {"allow": ["*"], "fresh": True, "files": "seed"}
+    settings |= {"disposable": True, "fresh": True, "files": "seed"}
     recipe = plan(model, tmp_path, settings, rewards=[f"{tmp_path}/judge.py:is_written"])
     results, rewards = run(recipe, [add("a"), call("act", how="crash")], [add("a")], [])
     assert (results, rewards) == ([["a"], ["a"], []], [0, 1, 0])
@@ -170,7 +187,7 @@ def test_a_run_and_its_export_hold_no_secret(model, tmp_path, remote, caplog, ca
     caplog.set_level(logging.INFO)
     overrides = ["tasks.held_out=2", "tasks.validation=0", "tasks.rows.max_turns=2", "tracking.plots=false"]
     overrides += ["learner.steps=1", "learner.prompts=1", "learner.samples=2", "learner.explore=0"]
-    settings = remote.settings | {"allow": ["act"], "headers": {"Authorization": f"Bearer {TOKEN}"}}
+    settings = remote.settings | {"read_only": ["act"], "headers": {"Authorization": f"Bearer {TOKEN}"}}
     play(
         plan(model, tmp_path, settings, *overrides, f"tracking.uri={empty_store(tmp_path)}"), tmp_path / "run"
     )
@@ -210,6 +227,7 @@ def test_a_server_that_never_answers_is_stopped(tmp_path, monkeypatch):
         ({"command": "x", "files": "."}, "EPISODE_DIR"),
         ({"url": "x", "type": "sse"}, "Streamable HTTP"),
         ({"url": "x", "fresh": True}, 'needs a "command"'),
+        ({"url": "x", "reset": "clear", "disposable": False}, "erases the data"),
         ({"command": "./absent"}, "No such file"),
     ],
 )
@@ -223,6 +241,36 @@ def test_an_editors_file_is_read(tmp_path, encoding):
     text = '// mine\r\n{"servers": {"a": {"command": "x//y,]", /* b */}, "off": {"disabled": true},}}'
     (tmp_path / "mcp.json").write_text(text, encoding)
     assert {name: one.command for name, one in read_servers(tmp_path / "mcp.json").items()} == {"a": "x//y,]"}
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "is_secret"),
+    [
+        ("AUTH_ENABLED", "true", False),
+        ("SKIP_AUTH", "true", False),
+        ("AUTH_MODE", "basic", False),
+        ("MAX_TOKENS", "4096", False),
+        ("KEYBOARD", "dvorak", False),
+        ("TZ", "America/Argentina/Buenos_Aires", False),
+        ("API_URL", "https://api.example.org/v1", False),
+        ("MODEL", "granite-4.0-350m", False),
+        ("DB_PW", "made-up-42", True),
+        ("PGPASSWORD", "swordfish", True),
+        ("SECRET_KEY_BASE", "swordfish", True),
+        ("apiKey2", "swordfish", True),
+        ("GITHUB", "ghp_madeUp16C7e42F292c", True),
+        ("TENANT", "123e4567-e89b-12d3-a456-426614174000", True),
+        ("HOOK", "https://hooks.example.org/T0/madeUp16C7e42F292c", True),
+    ],
+)
+def test_secrets_are_masked_and_settings_are_not(name, value, is_secret):
+    result = json.dumps({"value": value, "lines": f"a\n{value}", "login": f"app:{value}"})
+    masked = Secrets(ServerSettings(env={name: value})).mask(result)
+    assert masked == (result.replace(value, "***") if is_secret else result)
+
+
+def test_a_short_secret_leaves_longer_numbers_intact():
+    assert Secrets(ServerSettings(env={"PIN": "1234"})).mask("1234, 912345") == "***, 912345"
 
 
 def test_secrets_are_found_in_arguments_and_addresses():

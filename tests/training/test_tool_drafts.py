@@ -102,7 +102,7 @@ def test_some_chains_end_at_a_failed_search(trials, survey):
 
 @pytest.mark.parametrize("code", [ORDERS, ORDERS.replace("return RECORDS", "return list(STATES)") + AS_TEXT])
 def test_a_chain_uses_only_records_in_the_state_that_its_tool_describes(tmp_path, code):
-    (tmp_path / "orders.py").write_text(code)
+    (tmp_path / "orders.py").write_text(f"DISPOSABLE = True\n{code}")
     trials = Trials(partial(load_toolkit, "", (str(tmp_path / "orders.py"),)), 30)
     drafter = Drafter(trials, survey_tools(trials).origins, list(trials.signatures), random.Random(0))
     used = {}

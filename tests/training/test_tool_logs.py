@@ -105,6 +105,14 @@ def test_logs_have_one_format_with_and_without_tools(model, tmp_path):
     assert episode.reply == reply
 
 
+def test_a_call_that_may_not_run_gets_its_logged_result(model, tmp_path):
+    data, tools = save_logs(tmp_path, lambda n: write_exchange(n, 50, note=" logged"))
+    recipe = plan_episodes(model, [data], tools=tools)
+    script = [call("price", stamps=50), call("price", stamps=51), Turn("There.")]
+    (episode,) = play_scripts(recipe, [get_skill("logs").get_task(2)], [script]).episodes
+    assert [text for role, text in episode.steps if role == "result"] == ["150 logged", "ok"]
+
+
 def test_limits_follow_the_logged_results(model, tmp_path):
     data, tools = save_logs(tmp_path, lambda n: write_exchange(n, note="x" * 250))
     recipe = plan_episodes(model, [data], tools=tools)

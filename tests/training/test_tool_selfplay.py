@@ -279,6 +279,14 @@ def test_a_member_needs_only_its_tools(model):
     Allowed(models=(model,), bindings=bindings).check(recipe)
     assert bindings.tools == {"library_tools": [LIBRARY]}
     assert "Emma" not in recipe.model_dump_json()
+    assert recipe.tasks.rows[0].cells == "invented"
+
+
+def test_real_values_need_a_members_consent(model):
+    request = TrainRequest([], model, 2, rows={"tools": [LIBRARY]}, overrides=["tasks.rows.cells=real"])
+    recipe, bindings = plan_shared_task(request, print)
+    with pytest.raises(RecipeError, match="--real-cells"):
+        Allowed(models=(model,), bindings=bindings).check(recipe)
 
 
 @pytest.mark.integration

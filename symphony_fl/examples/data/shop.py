@@ -2,6 +2,8 @@
 
 import random
 
+READ_ONLY = ["find_order", "track_order"]  # `chat` asks before any other call
+
 NAMES = "Ada Bruno Chen Dara Elif Femi Greta Hugo Ines Jonas Kira Luis Mei Noor Omar Pia Raj Sana Theo Uma".split()
 FAMILIES = (
     "Quill Baker Novak Silva Sato Meyer Khan Rossi Dubois Larsen Mensah Ortiz Walsh Ito Berg Costa".split()

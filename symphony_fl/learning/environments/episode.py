@@ -9,9 +9,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from symphony_fl.learning.environments.permissions import Access
 from symphony_fl.learning.environments.seeding import call_seeded, restore_generators
 from symphony_fl.learning.environments.toolkit import Toolkit
-from symphony_fl.learning.environments.tools import ServerError, ToolkitError
+from symphony_fl.learning.environments.tools import NOT_EXECUTED, ServerError, ToolkitError
 from symphony_fl.learning.environments.worker import TimeLimitError, run_calls
 from symphony_fl.storage.transcripts import Step, format_transcript
 
@@ -32,6 +33,11 @@ ENDINGS = {
 """The ways to end unfinished."""
 FAILURES = {TimeLimitError: "timeout", ServerError: "server"}
 """The errors after which an episode cannot be judged, with their endings."""
+HELD = "the call was not executed"
+_VALID = object()  # the outcome of a valid call that has not run
+
+Approve = Callable[["Call"], bool]
+"""Returns whether a call that may write shall run."""
 
 
 @dataclass(frozen=True)
@@ -54,9 +60,12 @@ class Scenario:
     row, seed : the arguments of `reset`, and the seed of the global generators during it.
     render : returns the prompt's text, given the text from `reset`.
     is_request : the task is a user's input, which may lack columns.
+    approve : decides on a request's calls that may write. Without it, the first one ends the episode.
+    is_dry : no tool runs, so that no real value enters training.
     detour : the turn, from 1, that starts with a call of an unused tool (`rl/exploration.py`); 0 for none.
     follow_ups : the user's further messages, each of which follows a reply.
     demonstration : the messages after the prompt in a right episode, if one is known.
+    logged : the calls of the row's log with their results, which stand in for calls that may not run.
     needs_reply : the reply may be judged, so the model may write it after the environment is done.
     last_turn : the turn, from 1, whose results end the episode; 0 for none.
     brief_from : the turn, from 1, from which a reply stops after `BRIEF_TOKENS`, since it is not judged; 0 for none.
@@ -69,9 +78,12 @@ class Scenario:
     format: ToolFormat
     limits: Limits
     is_request: bool = False
+    approve: Approve | None = None
+    is_dry: bool = False
     detour: int = 0
     follow_ups: Sequence[str] = ()
     demonstration: Sequence[Mapping[str, Any]] = ()
+    logged: Sequence[tuple[Call, str]] = ()
     needs_reply: bool = True
     last_turn: int = 0
     brief_from: int = 0
@@ -87,7 +99,8 @@ class Episode:
         log-probability (0 if not).
     messages : the turns and results, as TRL's reward functions receive them.
     servers : the MCP servers in this episode's state, by name.
-    ending : "reply", "done", one of `ENDINGS`, or empty while the episode lasts.
+    ending : "reply", "done", "held", one of `ENDINGS`, or empty while the episode lasts.
+    held : the calls of a request's last turn that were not executed.
     calls, failures, cuts : the numbers of calls, of those that failed, and of results that were cut.
     """
 
@@ -120,6 +133,7 @@ class Episode:
         self.steps: list[Step] = [("user", shown)] if shown and shown in self.prompt else []
         self.ending = ""
         self.reply = ""
+        self.held: list[Call] = []
         self.turns = self.calls = self.failures = self.cuts = 0
 
     def choose_detour(self, draw: int) -> list[int]:
@@ -174,16 +188,29 @@ class Episode:
         """Return whether the environment has ended the episode. No tool runs after that."""
         return self._can_finish and self.toolkit.is_done(self.instance)
 
-    def bind_call(self, call: Call, position: int = 0) -> Callable[[], Any]:
-        """Return a function that makes a turn's call, or raises an error that tells the model its mistake."""
+    def make_call(self, call: Call, *, is_approved: bool = False) -> Any:
+        """Run a call if it is permitted, and else only validate it. An error tells the model its mistake."""
+        if (tool := self.tools.get(call["name"])) is None:
+            raise ValueError(f"Tool {call['name']} not found.")
+        if self.scenario.is_request:
+            is_permitted = is_approved or tool.access is Access.READS
+        else:
+            is_permitted = tool.access.runs_in_training and not self.scenario.is_dry
+        if is_permitted:
+            return tool.call(deepcopy(call["arguments"]))
+        tool.validate(deepcopy(call["arguments"]))
+        return _VALID
 
-        def run() -> Any:
-            if call["name"] not in self.tools:
-                raise ValueError(f"Tool {call['name']} not found.")
-            if self.tools[call["name"]].is_declared and self.scenario.is_request:
-                raise ValueError(f"{call['name']} was not executed, because only its schema is known")
-            return self.tools[call["name"]].call(deepcopy(call["arguments"]))
+    def ask_consent(self, call: Call) -> bool:
+        """Return whether the user lets a request's call run."""
+        approve = self.scenario.approve
+        if approve is None or self.tools[call["name"]].access is Access.NEVER:
+            return False
+        return bool(approve(deepcopy(call)))
 
+    def bind_call(self, call: Call, position: int = 0, *, is_approved: bool = False) -> Callable[[], Any]:
+        """Return `make_call` for a turn's call, with seeded generators unless the task is a request."""
+        run = partial(self.make_call, call, is_approved=is_approved)
         if self.scenario.is_request:
             return run
         return partial(call_seeded, run, self.scenario.seed + 1 + self.calls + position)
@@ -205,6 +232,8 @@ class Episode:
             return
         texts = [(name, self._describe_result(result)) for name, result in results]
         self.steps += [("result", text) for _, text in texts]
+        if self.held:
+            return
         messages = [{"role": "tool", "name": name, "content": text} for name, text in texts]
         if is_done := self.is_done():
             self._follow_ups.clear()
@@ -318,30 +347,43 @@ def answer_calls(turns: Mapping[Episode, Turn], limit: int) -> None:
             for episode, turn in turns.items()
             if position < len(turn.calls)
             and not any(type(one) in FAILURES for _, one in results[episode])
-            and not episode.is_done()
+            and not (episode.held or episode.is_done())
         }
         for episode, outcome in _make_calls(due, position).items():
-            results[episode].append((due[episode]["name"], outcome))
+            call = due[episode]
+            if outcome is _VALID and not episode.scenario.is_request:
+                outcome = next((text for one, text in episode.scenario.logged if one == call), NOT_EXECUTED)
+            elif outcome is _VALID and episode.ask_consent(call):
+                outcome = _make_calls({episode: call}, position, is_approved=True)[episode]
+            if outcome is _VALID:
+                episode.held = list(turns[episode].calls[position:])
+            else:
+                results[episode].append((call["name"], outcome))
     for episode, pairs in results.items():
         if pairs:
             episode.add_results(pairs, limit)
-        elif turns[episode].calls:  # its environment finished by itself
+        if episode.held:
+            episode.ending = "held"
+            episode.steps.append(("end", HELD))
+        elif not pairs and turns[episode].calls:  # its environment finished by itself
             episode.ending = "done"
-        else:
+        elif not pairs:
             episode.add_follow_up(limit)
 
 
-def _make_calls(due: Mapping[Episode, Call], position: int) -> dict[Episode, Any]:
+def _make_calls(
+    due: Mapping[Episode, Call], position: int, *, is_approved: bool = False
+) -> dict[Episode, Any]:
     """Return the result or the exception of one call per episode. Raises ToolkitError."""
     outcomes: dict[Episode, Any] = {}
     local = {}
     for episode, call in due.items():
         tool = episode.tools.get(call["name"])
         if tool is None or not tool.is_remote:
-            local[episode] = episode.bind_call(call, position)
+            local[episode] = episode.bind_call(call, position, is_approved=is_approved)
             continue
         try:
-            outcomes[episode] = tool.call(call["arguments"])
+            outcomes[episode] = episode.make_call(call, is_approved=is_approved)
         except ToolkitError:  # the owner's mistake, not the model's
             raise
         except (ValueError, ServerError) as error:

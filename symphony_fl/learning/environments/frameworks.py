@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 from pydantic import ValidationError
@@ -65,15 +66,17 @@ def _convert_langchain(tool: Any) -> Tool:
     schema = model.model_json_schema()
     schema.pop("description", None)  # repeats the tool's
 
-    def call(arguments: Arguments) -> Any:
+    def validate(arguments: Arguments, check: Callable[[Arguments], Any] = model.model_validate) -> Any:
         if unknown := arguments.keys() - schema.get("properties", arguments):
             raise ValueError(f"{min(unknown)!r}: there is no such argument")
         try:
-            return invoke(arguments)
+            return check(arguments)
         except ValidationError as error:
             raise ValueError(describe_validation(error)) from None
 
-    return Tool(build_signature(tool.name, tool.description, schema), call)
+    return Tool(
+        build_signature(tool.name, tool.description, schema), partial(validate, check=invoke), validate
+    )
 
 
 def _convert_smolagents(tool: Any) -> Tool:

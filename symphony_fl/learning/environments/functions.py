@@ -39,7 +39,7 @@ class FunctionSchema:
 
     def bind(self, function: Callable[..., Any]) -> Tool:
         """Return the tool that calls `function`."""
-        return Tool(self.signature, partial(self._call, function), function=function)
+        return Tool(self.signature, partial(self._call, function), self._convert, function=function)
 
     def _read_parameters(self, function: Callable[..., Any]) -> None:
         """Build the model of the arguments. Its fields have aliases, since Pydantic reserves some names."""
@@ -79,7 +79,11 @@ class FunctionSchema:
         return build_signature(name, docstring.description, schema)
 
     def _call(self, function: Callable[..., Any], arguments: Arguments) -> Any:
-        """Call the function with converted arguments. Raises ValueError if they are invalid."""
+        positional, keywords = self._convert(arguments)
+        return function(*positional, **keywords)
+
+    def _convert(self, arguments: Arguments) -> tuple[list[Any], Arguments]:
+        """Return the function's positional and keyword arguments. Raises ValueError if they are invalid."""
         optional = {one.name for one in self._parameters.values() if one.default is None}
         given = {key: value for key, value in arguments.items() if value is not None or key not in optional}
         try:
@@ -99,7 +103,7 @@ class FunctionSchema:
             is_listed = name in given and "enum" in schema and self._hints.get(name) in (str, int)
             if is_listed and keywords.get(name, given[name]) not in schema["enum"]:
                 raise ValueError(describe_problem([name], f"must be one of {schema['enum']}"))
-        return function(*positional, **keywords)
+        return positional, keywords
 
 
 def describe_validation(error: ValidationError) -> str:

@@ -20,6 +20,7 @@ from symphony_fl.learning.environments.frameworks import (
     is_tool_object,
 )
 from symphony_fl.learning.environments.functions import FunctionSchema
+from symphony_fl.learning.environments.permissions import Access, Permissions
 from symphony_fl.learning.environments.servers.settings import read_json
 from symphony_fl.learning.environments.tools import NOT_EXECUTED, Tool, ToolkitError
 from symphony_fl.learning.environments.worker import Worker, get_worker
@@ -44,6 +45,15 @@ def import_code(flag: str, entry: str, source: str) -> ModuleType:
         raise ToolkitError(f"{flag} {entry}: import failed: {describe_error(error, f'{source}:')}") from error
     _importers[module.__name__] = worker
     return module
+
+
+def load_permissions(flag: str, entry: str) -> Permissions:
+    """Return the declarations in the file or module of an entry. Raises ToolkitError."""
+    module = import_code(flag, entry, entry.rpartition(":")[0] or entry)
+    try:
+        return Permissions.read(vars(module))
+    except ValueError as error:
+        raise ToolkitError(f"{flag} {entry}: {error}") from None
 
 
 def load_factories(entry: str) -> dict[str, Callable[[], Any]]:
@@ -103,7 +113,7 @@ def load_declarations(entry: str) -> list[Tool]:
         except (AttributeError, TypeError, ValueError):
             fix = "must be an object with a name, a description and a JSON Schema as parameters"
             raise ToolkitError(f"--tools {entry}, item {number}: {fix}") from None
-        tools.append(replace(tool, is_declared=True))
+        tools.append(replace(tool, access=Access.NEVER))
     return tools
 
 

@@ -18,6 +18,8 @@ import os
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from copy import deepcopy
+from dataclasses import replace
+from fnmatch import filter as match_names
 from functools import lru_cache, partial
 from pathlib import Path
 from statistics import mode
@@ -35,11 +37,13 @@ from symphony_fl.learning.environments.loading import (
     list_methods,
     load_declarations,
     load_factories,
+    load_permissions,
     load_tools,
 )
+from symphony_fl.learning.environments.permissions import READ_ONLY, Access
 from symphony_fl.learning.environments.seeding import call_seeded, restore_generators
 from symphony_fl.learning.environments.servers.server import Session, load_servers
-from symphony_fl.learning.environments.tools import Signature, Tool
+from symphony_fl.learning.environments.tools import Tool
 from symphony_fl.learning.environments.tools import ToolkitError as ToolkitError
 from symphony_fl.learning.environments.worker import TimeLimitError, Worker, get_worker, run_calls
 from symphony_fl.learning.skills.reward_functions import describe_error
@@ -62,6 +66,7 @@ class Toolkit:
     Attributes
     ----------
     signatures : the tools of each environment, by its name. A single environment, or none, has the name "".
+    access : the permission of each tool, by its name.
     has_reward : whether an environment defines `get_reward`.
     is_plain : whether the rules are those of `tasks.rows.episodes=plain`.
     """
@@ -71,14 +76,18 @@ class Toolkit:
         self.is_plain = is_plain
         self._label = f"--env {env}" if env else "--tools"
         files = [entry for entry in tools if not is_json_file(entry)]
-        self._members = [one for entry in files for one in load_tools(entry, finds_objects=not is_plain)]
+        self._members = [(entry, load_tools(entry, finds_objects=not is_plain)) for entry in files]
+        self._permissions = {entry: load_permissions("--tools", entry) for entry in files}
         declared = {entry: load_declarations(entry) for entry in tools if is_json_file(entry)}
-        self._members += [one for members in declared.values() for one in members]
+        self._declared = [one for members in declared.values() for one in members]
         self.servers = [one for entry in tools if declared.get(entry) == [] for one in load_servers(entry)]
         names = [server.name for server in self.servers]
         if len(set(names)) < len(names):
             raise ToolkitError(f"--tools: two servers are named {mode(names)!r}; rename one")
         self._factories = load_factories(env) if env else {"": object}
+        if env:  # by TRL's contract, `reset` discards all that an episode has done
+            own = load_permissions("--env", env)
+            self._permissions[env] = replace(own, disposable=own.disposable is not False)
         self._idle: dict[str, list[Any]] = defaultdict(list)
         self._busy: list[tuple[str, Any]] = []
         self._holders: list[Any] = []  # the batch's instances of the classes in `tools`
@@ -87,7 +96,16 @@ class Toolkit:
         self._process = os.getpid()
         atexit.register(self.close)
         self.samples = {name: self.take_instance(name) for name in self._factories}
-        self.signatures = {name: self._describe_tools(one) for name, one in self.samples.items()}
+        offered = {name: self._list_offered(one) for name, one in self.samples.items()}
+        self.signatures = {name: [tool.signature for tool in own] for name, own in offered.items()}
+        self.access = {tool.name: tool.access for own in offered.values() for tool in own}
+        for entry in (one for one in files if ":" not in one):  # a single member leaves other tools out
+            for pattern in self._permissions[entry].read_only or ():
+                if not match_names(self.access, pattern):
+                    known = ", ".join(self.access)
+                    raise ToolkitError(
+                        f"--tools {entry}: {READ_ONLY} names {pattern!r}, but the tools are: {known:.1000}"
+                    )
         self.has_reward = any(hasattr(one, "get_reward") for one in self.samples.values())
         self._arguments = {
             name: ResetArguments(one.reset, name and ROUTE) for name, one in self.samples.items() if env
@@ -185,20 +203,32 @@ class Toolkit:
     def bind_tools(self, instance: Any, sessions: Iterable[Session]) -> dict[str, Tool]:
         """Return an episode's tools by name. Each class in `tools` gets a new instance. Raises ToolkitError."""
         tools = []
-        for member in self._members:
-            if isinstance(member, Tool):
-                tools.append(member)
-                continue
-            holder = self._set_up(f"{member.__name__}()", member, SETUP_SECONDS)
-            self._holders.append(holder)
-            tools += [convert_tool_object(holder)] if is_tool_object(holder) else self._bind_methods(holder)
+        for entry, members in self._members:
+            tools += self._grant_access(entry, [tool for one in members for tool in self._bind_member(one)])
+        tools += self._declared
         tools += [tool for session in sessions for tool in session.list_tools()]
-        tools += self._bind_methods(instance)
+        tools += self._grant_access(self.env, self._bind_methods(instance))
         named = {tool.name: tool for tool in tools}
         if len(named) < len(tools):
             fix = 'choose one in a server\'s "tools"' if self.servers else "rename one"
             raise ToolkitError(f"two tools are named {mode(tool.name for tool in tools)!r}; {fix}")
         return named
+
+    def _grant_access(self, entry: str, tools: Iterable[Tool]) -> list[Tool]:
+        """Return tools with the permissions that their file declares."""
+        return [replace(tool, access=self._permissions[entry].get_access(tool.name)) for tool in tools]
+
+    def _bind_member(self, member: Tool | type) -> list[Tool]:
+        """Return a tool, or those of a class's new instance."""
+        if isinstance(member, Tool):
+            return [member]
+        holder = self._set_up(f"{member.__name__}()", member, SETUP_SECONDS)
+        self._holders.append(holder)
+        return [convert_tool_object(holder)] if is_tool_object(holder) else self._bind_methods(holder)
+
+    def list_names(self, access: Access) -> list[str]:
+        """Return the tools with a permission."""
+        return [name for name, own in self.access.items() if own is access]
 
     def _bind_methods(self, instance: Any) -> list[Tool]:
         """Return an instance's public methods as tools."""
@@ -232,16 +262,16 @@ class Toolkit:
             ) from result
         return result
 
-    def _describe_tools(self, instance: Any) -> list[Signature]:
-        """Return the signatures of an instance's tools. Raises ToolkitError."""
+    def _list_offered(self, instance: Any) -> list[Tool]:
+        """Return the tools of an instance's episodes. Raises ToolkitError."""
         sessions = [server.open_session({}, SETUP_SECONDS, is_request=True) for server in self.servers]
-        signatures = [tool.signature for tool in self.bind_tools(instance, sessions).values()]
-        if not 1 <= len(signatures) <= MAX_TOOLS:
+        tools = list(self.bind_tools(instance, sessions).values())
+        if not 1 <= len(tools) <= MAX_TOOLS:
             wanted = 'in the servers\' "tools"' if self.servers else "public functions"
             raise ToolkitError(
-                f"{self.env or '--tools'}: has {len(signatures)} tools, but needs 1 to {MAX_TOOLS} {wanted}"
+                f"{self.env or '--tools'}: has {len(tools)} tools, but needs 1 to {MAX_TOOLS} {wanted}"
             )
-        return signatures
+        return tools
 
 
 def load_toolkit(

@@ -9,6 +9,7 @@ from itertools import count
 from typing import Any
 
 from symphony_fl.errors import LocalError
+from symphony_fl.learning.environments.permissions import Access
 from symphony_fl.learning.skills.base import SkillError
 
 Signature = dict[str, Any]
@@ -38,16 +39,18 @@ class Tool:
     Attributes
     ----------
     call : validates the arguments, and returns the result or an awaitable. Its errors are shown to the model.
+    validate : raises the errors of `call` about the arguments, without running the tool.
     is_remote : `call` runs none of the user's code, and keeps its own time limit.
     function : the Python function behind `call`, if there is one.
-    is_declared : it has only a schema, so `call` only validates.
+    access : where `call` may be used.
     """
 
     signature: Signature
     call: Callable[[Arguments], Any]
+    validate: Callable[[Arguments], object]
     is_remote: bool = False
     function: Callable[..., Any] | None = None
-    is_declared: bool = False
+    access: Access = Access.UNDECLARED
 
     def __call__(self, /, **arguments: Any) -> Any:
         return self.call(arguments)
@@ -140,4 +143,5 @@ def build_tool(
 ) -> Tool:
     """Return a tool whose arguments are validated by a JSON Schema. Raises ToolkitError."""
     validate = build_validator(name, schema)
-    return Tool(build_signature(name, description, schema), lambda arguments: call(validate(arguments)))
+    signature = build_signature(name, description, schema)
+    return Tool(signature, lambda arguments: call(validate(arguments)), validate)

@@ -152,10 +152,13 @@ def save_reward(function: Callable[..., Any], folder: Path) -> str:
     return entry
 
 
-def save_definition(value: Any, folder: Path) -> str:
-    """Write a file that defines a function or a class, and return its ``file.py:NAME`` entry. Raises SourceError."""
+def save_definition(value: Any, folder: Path, ending: str = "") -> str:
+    """Write a file that defines a function or a class, and return its ``file.py:NAME`` entry. Raises SourceError.
+
+    `ending` holds further lines of the file.
+    """
     name, source = build_source(value)
-    data = source.encode()
+    data = (source + ending).encode()
     file = made(Path(folder)).resolve() / f"{name}_{hashlib.sha256(data).hexdigest()[:12]}.py"
     write_atomically(file, data)
     return f"{file}:{name}"

@@ -49,6 +49,18 @@ def list_calls(messages: Sequence[Row]) -> list[dict[str, Any]]:
     return [call for text in texts if CALL_START in text for call in find_calls(text) or ()]
 
 
+def pair_results(messages: Sequence[Row]) -> list[tuple[dict[str, Any], str]]:
+    """Return the calls of a demonstration, each with its result."""
+    pairs = []
+    waiting: list[dict[str, Any]] = []
+    for message in messages:
+        if message["role"] != "tool":
+            waiting = list_calls([message])
+        elif waiting:
+            pairs.append((waiting.pop(0), message["content"]))
+    return pairs
+
+
 def list_follow_ups(row: Row) -> list[str]:
     """Return the user's further messages: those of a row's log, then those of its column `FOLLOW_UPS`."""
     logged = [one["content"] for one in get_demonstration(row) if one["role"] == "user"]

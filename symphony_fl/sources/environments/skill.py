@@ -16,8 +16,9 @@ from symphony_fl.data.tool_calls import format_calls
 from symphony_fl.data.units import Unit
 from symphony_fl.learning.environments.arguments import match_name
 from symphony_fl.learning.environments.episode import FAILURES, Episode, Limits, Scenario, Transcript
+from symphony_fl.learning.environments.permissions import Access
 from symphony_fl.learning.environments.toolkit import ROUTE, RouteError, Toolkit, load_toolkit
-from symphony_fl.learning.environments.tools import Signature
+from symphony_fl.learning.environments.tools import Signature, ToolkitError
 from symphony_fl.learning.environments.worker import get_worker
 from symphony_fl.learning.prompts.short_calls import parse_calls, to_identifier
 from symphony_fl.learning.skills.base import SkillError, Task
@@ -31,6 +32,7 @@ from symphony_fl.sources.environments.logs import (
     get_demonstration,
     list_calls,
     list_follow_ups,
+    pair_results,
 )
 from symphony_fl.sources.environments.tasks import (
     IDENTITY,
@@ -49,6 +51,10 @@ if TYPE_CHECKING:
 
 GENERATED = "generated tasks"  # the `path` of a skill without rows
 WEAK_SCORE = 0.75
+DECLARE = (
+    'In their file, name those that only read (READ_ONLY = [...], or a server\'s "read_only"), or declare test data '
+    '(DISPOSABLE = True, or "disposable": true)'
+)
 
 
 @dataclass(frozen=True)
@@ -84,6 +90,15 @@ class EnvironmentSkill(PromptAnswer):
     def load_toolkit(self) -> Toolkit:
         """Return the environment and the tools. Raises ToolkitError."""
         return load_toolkit(self.env, self.tools, self.rewards.entries if self.rewards else (), self.is_plain)
+
+    def check_declarations(self) -> None:
+        """Raise ToolkitError if the score needs the results of tools about which their owner has said nothing."""
+        undeclared = self.load_toolkit().list_names(Access.UNDECLARED)
+        if undeclared and (self.has_rewards or self.metric != "tool_calls"):
+            raise ToolkitError(
+                f"--tools: the score needs the results of {', '.join(undeclared):.1000}, but training and evaluation "
+                f"call tools with arbitrary arguments, and these may write. {DECLARE}"
+            )
 
     def _read(self, source: RowSource, progress: Progress | None) -> RowSet:
         toolkit = self.load_toolkit()  # before anything else imports its files
@@ -129,6 +144,8 @@ class EnvironmentSkill(PromptAnswer):
         messages = self.chat(task)
         tool_format = choose_tool_format(base.transformers_tokenizer(), form.thinking)
         is_request = task.example is None or not task.example.number
+        if not is_request:
+            self.check_declarations()
         row = {"prompt": messages} | _list_columns(task.example)
         if is_request and self.generated_tasks:
             cell = next(
@@ -160,6 +177,7 @@ class EnvironmentSkill(PromptAnswer):
             is_request,
             follow_ups=list_follow_ups(cells),
             demonstration=get_demonstration(cells),
+            logged=pair_results(get_demonstration(cells)),
             needs_reply=self.rewards is not None or self.metric not in ("reward", "tool_calls"),
         )
         return replace(render(""), scenario=scenario)

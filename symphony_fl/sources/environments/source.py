@@ -18,13 +18,15 @@ from symphony_fl.config.rows import RowsOptions
 from symphony_fl.data.names import list_names, normalize_name
 from symphony_fl.errors import printable
 from symphony_fl.learning.environments.episode import Limits, Transcript, start_episodes
+from symphony_fl.learning.environments.permissions import Access
+from symphony_fl.learning.environments.toolkit import Toolkit
 from symphony_fl.learning.skills.answers import infer_metric
 from symphony_fl.learning.skills.base import SkillError
 from symphony_fl.learning.skills.datasets.row_sets import RowSet
 from symphony_fl.sources.environments.limits import EPISODE_TOKENS as EPISODE_TOKENS
 from symphony_fl.sources.environments.limits import THINKING_TOKENS, choose_limits
 from symphony_fl.sources.environments.logs import DEMONSTRATION, ORIGINAL
-from symphony_fl.sources.environments.skill import EnvironmentSkill, list_kinds
+from symphony_fl.sources.environments.skill import DECLARE, EnvironmentSkill, list_kinds
 from symphony_fl.sources.environments.tasks import IDENTITY, MAX_KINDS
 from symphony_fl.training.choices import ExplainedValues
 from symphony_fl.training.presets import select_parts
@@ -110,6 +112,10 @@ class Environments(Source):
             values["metric"] = "tool_calls"
         else:
             values["metric"] = infer_metric(answers)
+        try:
+            replace(skill, metric=values["metric"]).check_declarations()
+        except SkillError as error:
+            raise LocalRecipeError(str(error)) from None
         if values["metric"] != "reward":
             values["answer"] = examples.answer_column
         if examples.prompt_column != IDENTITY and not (examples.conversational or examples.template):
@@ -166,7 +172,8 @@ class Environments(Source):
             lines["warm start"] = (
                 f"{rows.warm_start} steps on made-up episodes with {rows.warm_start_tools} tools"
             )
-        return [f"{name:<10} {printable(text, 400)}" for name, text in lines.items() if text]
+        described = [f"{name:<10} {printable(text, 400)}" for name, text in lines.items() if text]
+        return described + _describe_access(toolkit, is_dry=rows.cells == "invented")
 
     def list_constraints(self, rows: RowsOptions) -> Iterable[tuple[str, object, str]]:
         yield "kind", rows.has_tools, "needs tasks.rows.env or tasks.rows.tools"
@@ -295,15 +302,29 @@ def choose_warm_start(plan: PlanContext, tool_format: ToolFormat) -> Values:
 
 
 def check_servers(skill: EnvironmentSkill, report: Report) -> None:
-    """Report doubtful settings of the MCP servers. Raises SkillError if one lacks its owner's permission."""
+    """Report doubtful settings of the MCP servers."""
     for server in skill.load_toolkit().servers:
-        if server.settings.allow is None:
-            raise SkillError(
-                f"{server.label}: training calls tools with arbitrary arguments. Connect it to test data, and add "
-                f'"allow": [...] with those that may run, or ["*"]. It has: {", ".join(server.validators)}'
-            )
         for warning in server.list_warnings():
             report(f"warning: {printable(warning, 800)}")
+
+
+def _describe_access(toolkit: Toolkit, *, is_dry: bool) -> list[str]:
+    """Return the plan's lines that name every tool, by whether training executes it."""
+    groups = (
+        ("executed", Access.READS, "they only read"),
+        ("executed", Access.DISPOSABLE, "their data is disposable, or has a reset"),
+        ("compared", Access.WRITES, "they may write, so their calls are only validated"),
+        ("compared", Access.UNDECLARED, f"they may write, so their calls are only validated. {DECLARE}"),
+        ("compared", Access.NEVER, 'they have no code, or are outside "allow"'),
+    )
+    lines = [
+        f"{label:<10} {printable(', '.join(names), 8000)}: {reason}"
+        for label, access, reason in groups
+        if (names := toolkit.list_names(access))
+    ]
+    if is_dry:
+        lines.append(f"{'':<10} only --test rows execute any; tasks.rows.cells=real lets training do so too")
+    return lines
 
 
 def _has_logs(skill: EnvironmentSkill) -> bool:

@@ -42,7 +42,7 @@ MIN_DIVIDED = 4  # tools; fewer are not divided among agents
 SPARE_TOKENS = 16  # of a turn in training, beyond the right call
 UNWRITTEN = "unwritten"  # the origin of a held-out task that only names its kind
 
-_surveys: WeakKeyDictionary[Toolkit, Survey] = WeakKeyDictionary()
+_surveys: WeakKeyDictionary[Toolkit, dict[bool, Survey]] = WeakKeyDictionary()  # by `invents_cells`
 
 
 @dataclass(frozen=True)
@@ -56,8 +56,12 @@ class WrittenRequest(Example):
 
 @dataclass(frozen=True)
 class ToolSkill(EnvironmentSkill):
-    """Requests for tools. `unserved` and `incomplete` are the shares of those that need no call."""
+    """Requests for tools. `unserved` and `incomplete` are the shares of those that need no call.
 
+    With `invents_cells`, no tool runs for a written request, so that no real value becomes a target.
+    """
+
+    invents_cells: bool = False
     unserved: float = 0.0
     incomplete: float = 0.0
     fixed_options: ClassVar[tuple[str, ...]] = ("stop", "metric", "rewards", "template")
@@ -133,14 +137,15 @@ class ToolSkill(EnvironmentSkill):
 
     def open_trials(self) -> Trials:
         """Return the tools for calls outside episodes."""
-        return Trials(self.load_toolkit, self.limits.tool_seconds)
+        return Trials(self.load_toolkit, self.limits.tool_seconds, is_dry=self.invents_cells)
 
     def load_survey(self) -> Survey:
         """Return the survey of the tools, which calls them once per process."""
-        if self.load_toolkit() not in _surveys:
-            survey = survey_tools(self.open_trials())
-            _surveys[self.load_toolkit()] = survey  # another toolkit, if a call timed out
-        return _surveys[self.load_toolkit()]
+        survey = _surveys.get(self.load_toolkit(), {}).get(self.invents_cells) or survey_tools(
+            self.open_trials()
+        )
+        # This is another toolkit if a call has timed out.
+        return _surveys.setdefault(self.load_toolkit(), {}).setdefault(self.invents_cells, survey)
 
     def build_drafter(self, policy: Policy, tools: Sequence[str], rng: random.Random) -> Drafter:
         """Return a drafter with the survey's values and the base model's, which are written once per process."""
@@ -195,15 +200,16 @@ class ToolSkill(EnvironmentSkill):
             longest = max(len(scenario.format.write_turn(Turn("", [call]))) for call in calls)
             limits = replace(limits, turn_tokens=min(limits.turn_tokens, longest + SPARE_TOKENS))
         brief_from = len(calls) + 1 if calls or last_turn else 0
-        return replace(
-            prompt, scenario=replace(scenario, limits=limits, last_turn=last_turn, brief_from=brief_from)
-        )
+        is_dry = self.invents_cells and isinstance(task.example, WrittenRequest)
+        scenario = replace(scenario, limits=limits, last_turn=last_turn, brief_from=brief_from, is_dry=is_dry)
+        return replace(prompt, scenario=scenario)
 
     def verify(self, task: Task, completion: str) -> float:
-        judge = Judge(self.open_trials(), self.load_survey)
         wanted = find_calls(task.answer) or []
         if not isinstance(task.example, WrittenRequest):
-            return float(judge.accepts(completion, wanted))
+            real = replace(self, invents_cells=False) if self.invents_cells else self
+            return float(Judge(real.open_trials(), real.load_survey).accepts(completion, wanted))
+        judge = Judge(self.open_trials(), self.load_survey)
         draft = task.example.draft
         return float(judge.accepts(completion, wanted, draft.chain.references, must_stop=bool(draft.reply)))
 
@@ -214,6 +220,9 @@ class ToolSkill(EnvironmentSkill):
             calls = find_calls(task.answer)
             kind = calls[-1]["name"] if calls else UNSERVED
         return {kind: score} if kind in self.kinds else {}
+
+    def locate(self, example: Example) -> str:
+        return "" if isinstance(example, WrittenRequest) else super().locate(example)
 
     def list_public_fields(self) -> Sequence[str]:
         return self.kinds

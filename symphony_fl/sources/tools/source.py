@@ -54,6 +54,7 @@ class Tools(Environments):
     own_options = (
         *(one for one in Environments.own_options if one not in ("env", "generated_tasks")),
         "writer",
+        "cells",
     )
     unused_options = (
         *Environments.unused_options,
@@ -92,6 +93,8 @@ class Tools(Environments):
         values: Values = choose_limits(
             plan.model, tool_format, toolsets, skill.load_rows().examples, thinking=False
         )
+        if plan.on_devices:
+            values["cells"] = "invented"
         if plan.given.get("levels") != "none":
             values["kinds"] = [UNSERVED, INCOMPLETE, *skill.tool_names][:MAX_KINDS]
         return {"rows": [values | choose_warm_start(plan, tool_format) | plan.given]}
@@ -188,7 +191,7 @@ class Tools(Environments):
 
     def build_skill(self, recipe: Recipe, rows: RowsOptions, **fields: Any) -> EnvironmentSkill:
         shares = recipe.selfplay.model_dump(include={"unserved", "incomplete"})
-        return super().build_skill(recipe, rows, **fields, **shares)
+        return super().build_skill(recipe, rows, **fields, **shares, invents_cells=rows.cells == "invented")
 
     def choose_shares(self, recipe: Recipe, skills: Sequence[Any]) -> tuple[float, float]:
         return 1.0, 1.0

@@ -6,25 +6,26 @@ from collections.abc import Callable
 from copy import deepcopy
 from functools import partial
 
+from symphony_fl.learning.environments.permissions import Access
 from symphony_fl.learning.environments.seeding import call_seeded, restore_generators
-from symphony_fl.learning.environments.servers.server import Session
+from symphony_fl.learning.environments.servers.server import Server, Session
 from symphony_fl.learning.environments.toolkit import Toolkit
-from symphony_fl.learning.environments.tools import Arguments, ServerError, Tool, ToolkitError
+from symphony_fl.learning.environments.tools import NOT_EXECUTED, Arguments, ServerError, Tool, ToolkitError
 from symphony_fl.learning.environments.worker import TimeLimitError, run_calls
 from symphony_fl.sources.tools.words import READING, find_concepts, split_name
 
 
 class Trials:
-    """A toolkit's tools in one state at a time. It ends the toolkit's batch of episodes.
+    """A toolkit's tools in one state at a time. It ends the toolkit's batch of episodes. With `is_dry`, none runs.
 
     Attributes
     ----------
     signatures : of the offered tools, by name.
     origins : the server of each tool that has one.
-    readers : the tools that only read, by their name or their server's hint.
+    readers : the tools that seem to only read. A name can suggest that, so this permits nothing.
     """
 
-    def __init__(self, load: Callable[[], Toolkit], seconds: float) -> None:
+    def __init__(self, load: Callable[[], Toolkit], seconds: float, *, is_dry: bool = False) -> None:
         self._load = load
         self._seconds = seconds
         self._tools: dict[str, Tool] = {}
@@ -33,8 +34,13 @@ class Trials:
         self._count = 0
         self._servers = load().servers
         self.signatures = {tool["name"]: tool for tool in load().signatures[""]}
-        self.origins = {name: one.name for one in self._servers for name in (*one.allowed, *one.validators)}
-        self._allowed = {name: one.declarations[name] for one in self._servers for name in one.allowed}
+        self.origins = {
+            name: one.name for one in self._servers for name in (*_list_allowed(one), *one.validators)
+        }
+        self._allowed = {name: one.declarations[name] for one in self._servers for name in _list_allowed(one)}
+        self._access = {name: one.access[name] for one in self._servers for name in _list_allowed(one)}
+        self._access |= load().access
+        self._is_dry = is_dry
         self.readers = set(filter(self._is_reader, {*self.signatures, *self._allowed}))
 
     def list_catalogues(self) -> list[str]:
@@ -63,15 +69,23 @@ class Trials:
         if not self._tools:
             self._open()
         tool = self._tools.get(name)
+        runs = self._access[name].runs_in_training and not self._is_dry
+
+        def run() -> object:
+            if tool is None:  # a reader that the model is not offered
+                return self._sessions[self.origins[name]].call(name, **arguments) if runs else NOT_EXECUTED
+            if runs:
+                return tool.call(arguments)
+            tool.validate(arguments)
+            return NOT_EXECUTED
+
         if tool and not tool.is_remote:
             self._count += 1
-            seeded = partial(call_seeded, partial(tool.call, arguments), self._count)
+            seeded = partial(call_seeded, run, self._count)
             with restore_generators():
                 return run_calls([seeded], self._seconds)[0]
         try:
-            return (
-                tool.call(arguments) if tool else self._sessions[self.origins[name]].call(name, **arguments)
-            )
+            return run()
         except ToolkitError:
             raise
         except (ValueError, ServerError) as error:
@@ -87,4 +101,9 @@ class Trials:
 
     def _is_reader(self, name: str) -> bool:
         hint = self._allowed.get(name, {}).get("annotations", {}).get("readOnlyHint")
-        return bool(READING & find_concepts(*split_name(name)[:1]) if hint is None else hint)
+        is_likely = READING & find_concepts(*split_name(name)[:1]) if hint is None else hint
+        return self._access[name] is Access.READS or bool(is_likely)
+
+
+def _list_allowed(server: Server) -> list[str]:
+    return [name for name, access in server.access.items() if access.runs_in_training]

@@ -1,6 +1,7 @@
 """A small environment, and episodes whose turns are given but whose probabilities are the model's."""
 
 import json
+from dataclasses import replace
 from unittest import mock
 
 import torch
@@ -85,10 +86,11 @@ def plan_episodes(model, data, *overrides, report=lambda line: None, agents=1, *
     return plan_training(TrainRequest(data, model, agents, rows=rows, overrides=overrides), report)
 
 
-def play_scripts(recipe, tasks, scripts, policy=None):
+def play_scripts(recipe, tasks, scripts, policy=None, approve=None):
     """Return the rollout in which each task's model writes its script: turns, or texts that end a turn."""
     policy = policy or recipe_policy(recipe)
     prompts = [task_form(recipe).prompt(policy.base, task) for task in tasks]
+    prompts = [replace(one, scenario=replace(one.scenario, approve=approve)) for one in prompts]
     form = prompts[0].scenario.format
 
     def encode(turn):

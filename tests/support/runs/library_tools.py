@@ -3,6 +3,7 @@
 import random
 from typing import Literal
 
+DISPOSABLE = True
 BOOKS = ["Emma", "Dune", "Middlemarch", "Little Women"]
 
 

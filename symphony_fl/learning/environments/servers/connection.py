@@ -11,18 +11,20 @@ import logging
 import os
 import tempfile
 import threading
-from collections.abc import Coroutine
+from collections.abc import AsyncIterator, Coroutine
 from concurrent.futures import FIRST_COMPLETED, Future, wait
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
 import httpx2
+import psutil
 from mcp import Client, MCPError, StdioServerParameters, stdio_client, types
 from mcp.client.streamable_http import streamable_http_client
 
 from symphony_fl.errors import printable
+from symphony_fl.learning.environments.servers.cleanup import Cleanup
 from symphony_fl.learning.environments.servers.secrets import Secrets
 from symphony_fl.learning.environments.servers.settings import ServerSettings, expand_variables
 from symphony_fl.learning.environments.tools import Arguments, ServerError
@@ -57,9 +59,11 @@ class Connection:
     ----------
     base : the folder of the settings' file.
     folder : the instance's temporary folder.
+    cleanup : is told of the server's process.
     """
 
-    def __init__(self, settings: ServerSettings, base: Path, folder: Path) -> None:
+    def __init__(self, settings: ServerSettings, base: Path, folder: Path, cleanup: Cleanup) -> None:
+        self._cleanup = cleanup
         self._secrets = Secrets(settings)
         self._folder = folder
         self._stderr = tempfile.TemporaryFile("a+")
@@ -127,13 +131,25 @@ class Connection:
                         env={key: expand(value) for key, value in settings.env.items()},
                         cwd=base / Path(expand(settings.cwd)).expanduser(),
                     )
-                    transport = stdio_client(process, self._stderr)
+                    transport = self._start_process(process)
                 self._ready.set_result(await stack.enter_async_context(Client(transport)))
                 await self._stop.wait()
         except Exception as error:
             reason = _describe_cause(error)
         finally:
             self._ended.set_result(reason)
+
+    @asynccontextmanager
+    async def _start_process(self, process: StdioServerParameters) -> AsyncIterator[Any]:
+        """Run the server, which leads a process group. The client does not reveal its id."""
+        before = set(psutil.Process().children())
+        try:
+            async with stdio_client(process, self._stderr) as streams:
+                if len(started := set(psutil.Process().children()) - before) == 1:
+                    self._cleanup.set_group(started.pop().pid)
+                yield streams
+        finally:
+            self._cleanup.set_group(None)
 
     async def _note_status(self, response: httpx2.Response) -> None:
         if response.request.method == "POST":

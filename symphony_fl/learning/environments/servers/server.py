@@ -23,9 +23,10 @@ from platformdirs import user_cache_path
 
 from symphony_fl.environment import format_install_command
 from symphony_fl.learning.environments.arguments import get_cell
-from symphony_fl.learning.environments.servers.settings import ServerSettings, read_servers
+from symphony_fl.learning.environments.permissions import Access, Permissions
+from symphony_fl.learning.environments.servers.cleanup import Cleanup
+from symphony_fl.learning.environments.servers.settings import FOLDER, ServerSettings, read_servers
 from symphony_fl.learning.environments.tools import (
-    NOT_EXECUTED,
     Arguments,
     ServerError,
     Tool,
@@ -48,11 +49,13 @@ class Instance:
         self._base = base
         self._connection: Connection | None = None
         self._folder: Path | None = None
+        self._cleanup: Cleanup
 
     def make_folder(self) -> Path:
         """Return the folder, which starts as a copy of `files`."""
         if self._folder is None:
             self._folder = Path(tempfile.mkdtemp(prefix="symphony-episode-")).resolve()
+            self._cleanup = Cleanup(self._folder)
             if self._settings.files:
                 source = self._base / Path(self._settings.files).expanduser()
                 shutil.copytree(source, self._folder, dirs_exist_ok=True, ignore_dangling_symlinks=True)
@@ -63,7 +66,7 @@ class Instance:
         from symphony_fl.learning.environments.servers.connection import Connection
 
         if self._connection is None or not self._connection.is_open:
-            self._connection = Connection(self._settings, self._base, self.make_folder())
+            self._connection = Connection(self._settings, self._base, self.make_folder(), self._cleanup)
         return self._connection
 
     def close(self) -> None:
@@ -72,6 +75,7 @@ class Instance:
             self._connection.close()
         if self._folder is not None:
             shutil.rmtree(self._folder, ignore_errors=True)
+            self._cleanup.cancel()
         self._connection = None
         self._folder = None
 
@@ -82,7 +86,7 @@ class Server:
     Attributes
     ----------
     signatures : of the tools that the model is offered.
-    allowed : the names of the tools that may be executed.
+    access : the permission of each tool, whether it is offered or not.
     is_down : a start has failed in this batch, so no further one is tried.
     """
 
@@ -103,7 +107,7 @@ class Server:
             self._shared.close()  # a process that only plans needs no server
         if settings.reset and settings.reset not in self.declarations:
             raise self._reject_name("reset", settings.reset)
-        self.allowed = self._select_names("allow", settings.allow or ())
+        self.access = self._grant_access()
         offered = [self.declarations[one] for one in self._select_names("tools", settings.tools)]
         self.validators = {one["name"]: build_validator(one["name"], one["inputSchema"]) for one in offered}
         self.signatures = [
@@ -148,12 +152,27 @@ class Server:
         """Yield the settings that the owner should check before training."""
         if unused := self.settings.model_extra:
             yield f"{self.label}: these keys have no effect here: {', '.join(unused)}"
-        if blocked := [name for name in self.validators if name not in self.allowed]:
-            yield f'{self.label}: not in "allow", so never executed: {", ".join(blocked)}'
-        hints = {name: self.declarations[name].get("annotations", {}) for name in self.allowed}
-        writers = [name for name in self.validators if name in hints and not hints[name].get("readOnlyHint")]
+        access = {name: self.access[name] for name in self.validators}
+        if self.settings.fresh and Access.UNDECLARED in access.values():
+            yield (
+                f'{self.label}: "fresh" restarts the server, but cannot protect data outside ${{{FOLDER}}}, so tools '
+                'that may write are not executed; if they reach no such data, add "disposable": true'
+            )
+        writers = [name for name, one in access.items() if one is Access.DISPOSABLE]
         if writers and not (self.settings.fresh or self.settings.reset):
-            yield f'{self.label}: all episodes share the effects of {", ".join(writers)}; set "fresh" or "reset"'
+            yield f'{self.label}: all episodes share the effects of {", ".join(writers)}; "reset" can undo them'
+
+    def _grant_access(self) -> dict[str, Access]:
+        """Return each tool's permission. A server's own hint counts only if the owner has written an `allow`."""
+        settings = self.settings
+        self._select_names("read_only", settings.read_only or ())
+        permissions = Permissions(settings.read_only, bool(settings.reset) or settings.disposable)
+        access = dict.fromkeys(self.declarations, Access.NEVER)
+        for name in self._select_names("allow", ["*"] if settings.allow is None else settings.allow):
+            hint = self.declarations[name].get("annotations", {}).get("readOnlyHint")
+            trusts_hint = settings.allow is not None and settings.read_only is None
+            access[name] = Access.READS if hint and trusts_hint else permissions.get_access(name)
+        return access
 
     def _select_names(self, key: str, patterns: Sequence[str]) -> list[str]:
         """Return the tools that match any pattern, besides the reset. Raises ToolkitError if one matches none."""
@@ -190,14 +209,16 @@ class Session:
 
     def list_tools(self) -> list[Tool]:
         """Return the tools that the model is offered."""
+        server = self._server
         return [
-            Tool(one, partial(self._answer, one["name"]), is_remote=True) for one in self._server.signatures
+            Tool(one, partial(self._answer, name), validate, is_remote=True, access=server.access[name])
+            for one, (name, validate) in zip(server.signatures, server.validators.items(), strict=True)
         ]
 
     def call(self, name: str, /, **arguments: Any) -> str:
         """Execute an allowed tool. Raises ValueError if it fails or is not allowed, and ServerError."""
         server = self._server
-        if name not in server.allowed:
+        if server.access.get(name, Access.NEVER) is Access.NEVER:
             raise ValueError(f'{name} was not executed, because "allow" does not name it')
         if server.is_down:
             raise ServerError("is not running")
@@ -218,10 +239,7 @@ class Session:
 
     def _answer(self, name: str, arguments: Arguments) -> str:
         """Answer a call by the model."""
-        arguments = self._server.validators[name](arguments)
-        if name not in self._server.allowed and not self._is_request:
-            return NOT_EXECUTED
-        return self.call(name, **arguments)
+        return self.call(name, **self._server.validators[name](arguments))
 
     def _connect(self) -> Connection:
         try:

@@ -39,6 +39,8 @@ class ServerSettings(BaseModel):
     disabled: bool = False
     tools: list[str] = ["*"]
     allow: list[str] | None = None
+    read_only: list[str] | None = None
+    disposable: bool | None = None
     reset: str = ""
     fresh: bool = False
     files: str = ""
@@ -111,6 +113,8 @@ def _find_problems(settings: ServerSettings, folder: Path) -> Iterator[str]:
         yield f"the type {settings.type!r} is not supported; use stdio, or the server's Streamable HTTP address"
     if bool(settings.command) == bool(settings.url):
         yield 'needs either "command" or "url"'
+    if settings.reset and settings.disposable is False:
+        yield '"reset" erases the data, which is not "disposable"; remove one of them'
     if settings.url and settings.fresh:
         yield '"fresh" needs a "command"; for a running server, name a tool as "reset"'
     for key in ("args", "env", "files") if settings.url else ("headers",):
