@@ -31,7 +31,7 @@ PACKAGES = (
     "clients",
 )
 """What the API reference covers, one page each; `mkdocs.yml` lists the same pages."""
-INTERNAL = "Internal. New programs should use the [public API](api.md).\n\n"
+INTERNAL = "Internal. Programs should use the [public API](api.md).\n\n"
 GENERATED = "<!-- Written by scripts/write_docs.py; do not edit. -->\n\n"
 DEFAULTS_HEAD = """# Defaults
 

@@ -15,9 +15,7 @@ from flwr.common import log
 from clients.protocol.messages import MessageError, array_bytes, content_bytes, unpack_details
 from strategies.early_stopping import EarlyStopping
 from strategies.grids.progress import tell
-from strategies.learning_monitor import ACCURACY_DROP as ACCURACY_DROP
-from strategies.learning_monitor import REWARD_PREFIXES as REWARD_PREFIXES
-from strategies.learning_monitor import LearningMonitor
+from strategies.learning_monitor import REWARD_PREFIXES, LearningMonitor
 from symphony_fl.errors import printable
 from symphony_fl.launch.failure_causes import said
 from symphony_fl.launch.progress import MARK, Step, format_round

@@ -164,7 +164,8 @@ def _plan_from_data(inputs: Mapping[str, str], agents: int, overrides: list[str]
 
     With `on_devices`, the run is a deployment, so preflight does not check the rows and memory on this machine.
     """
-    from symphony_fl.training.plan import TrainRequest, plan_training
+    from symphony_fl.training.arguments import TrainRequest
+    from symphony_fl.training.plan import plan_training
 
     model = _find_override(overrides, "model.name") or ""
     rows: dict[str, Any] = {key: inputs[key] for key in _TEXT_KEYS if key in inputs}

@@ -38,7 +38,6 @@ from symphony_fl.launch.progress import FIGURES_STAGE, Step
 from symphony_fl.launch.reachability import record_contact
 from symphony_fl.launch.run_directory import (
     AGENTS,
-    LOCK_SECONDS,
     RECIPE,
     adopt_stored_recipe,
     check_resumable,
@@ -62,7 +61,6 @@ from symphony_fl.tracking.spool import KILLED
 from symphony_fl.tracking.tracker import Tracker, open_tracker
 
 ADAPTER_QUERY = "query.adapter"
-CLAIM_SECONDS = LOCK_SECONDS  # its name in release 0.2
 
 app = ServerApp()
 

@@ -6,7 +6,6 @@ errors.py                errors that are safe to send to other machines
 refusals.py              reasons for rejecting a message; refusal_order.py: the order of checks
 api.py                   the public functions and `Result`
 environment.py           installation paths and child processes
-aliases.py               import paths of earlier releases
 registry.py              components, their options and their providers
 storage/     folders and files               identity/    keys and signatures
 exchange/    compression and merging         learning/    local training
@@ -29,8 +28,6 @@ from __future__ import annotations
 
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
-
-from symphony_fl.aliases import install_import_hook
 
 if TYPE_CHECKING:
     from symphony_fl.api import Result as Result
@@ -65,8 +62,6 @@ if TYPE_CHECKING:
     from symphony_fl.training.api import train as train
 
 __version__ = "0.5.0"
-
-install_import_hook()
 
 _MODULES = {
     "api": ["Result", "compare", "load_recipe", "resume", "run"],

@@ -46,12 +46,11 @@ def _forbid(folder: str, *packages: str) -> None:
                 assert name != package and not name.startswith(package + "."), f"{path}: imports {name}"
 
 
-ANYBODY = {"aliases", "environment", "errors", "refusals", "registry", "storage"}
+ANYBODY = {"environment", "errors", "refusals", "registry", "storage"}
 """Rooms that every room may import; they import nothing of ours but each other."""
 
 MAY_IMPORT = {
     "symphony_fl": {
-        "aliases": set(),
         "environment": set(),
         "errors": set(),
         "refusals": set(),
@@ -296,7 +295,7 @@ def test_only_benchmarks_import_the_toy():
 
 
 def test_no_general_module_imports_a_kind_of_source():
-    """The registry and the aliases name them as text."""
+    """The registry names them as text."""
     modules = {name: path for folder in OURS for name, path in _modules(folder).items()}
     for module, imported in _module_imports(modules).items():
         if _room(module)[1] != "sources":

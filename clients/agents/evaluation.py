@@ -20,7 +20,6 @@ import numpy as np
 from clients.agents.audit import audit_adapter
 from clients.agents.earlier_task import evaluate_earlier_task
 from clients.agents.fair_start import score_likeliest_labels
-from clients.agents.greedy_answers import BATCH as BATCH
 from clients.agents.greedy_answers import Answers, answer_tasks, hash_tasks
 from clients.agents.shared_work import open_shared_folder
 from clients.agents.start_sample import answer_failing_sample

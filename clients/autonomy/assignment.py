@@ -8,9 +8,8 @@ from pydantic import ValidationError
 
 from clients.home.founding import HomeError
 from clients.home.homes import Homes
-from symphony_fl.edge.invitations import ACTIVE_RUN as ACTIVE_RUN
-from symphony_fl.mesh.assignment import ASSIGNMENT as ASSIGNMENT
-from symphony_fl.mesh.assignment import Assignment as Assignment
+from symphony_fl.edge.invitations import ACTIVE_RUN
+from symphony_fl.mesh.assignment import ASSIGNMENT, Assignment
 from symphony_fl.storage.folders import write_atomically
 
 

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from flwr.app import ConfigRecord, RecordDict
 
 from clients.agents.agent import Agent
-from clients.autonomy.assignment import Assignment, read_assignment
+from clients.autonomy.assignment import read_assignment
 from clients.autonomy.loop import AgentLoop
 from clients.autonomy.network import PeerNetwork
 from clients.autonomy.tree_loop import TreeLoop
@@ -46,6 +46,7 @@ from clients.transport.peer_to_peer import PeerToPeer
 from symphony_fl.exchange.replication.packets import MAX_RECORDS, Record
 from symphony_fl.exchange.replication.records import MemberLog, open_revocation, pack_records, unpack_records
 from symphony_fl.identity.did_key import IdentityError, public_key_from_did
+from symphony_fl.mesh.assignment import Assignment
 from symphony_fl.mesh.endpoint import Endpoint
 from symphony_fl.mesh.invitations import open_manifest
 

@@ -25,7 +25,6 @@ from symphony_fl.exchange.replication.records import Schedule
 from symphony_fl.exchange.replication.replicator import Terms
 from symphony_fl.mesh.assignment import Assignment
 from symphony_fl.mesh.attendance import Stamps
-from symphony_fl.mesh.loop import SETTLE_TIMEOUTS as SETTLE_TIMEOUTS
 from symphony_fl.mesh.loop import RoundLoop
 from symphony_fl.mesh.pace import FAILED, is_slower
 from symphony_fl.mesh.progress import MemberRounds

@@ -12,9 +12,6 @@ from clients.autonomy.loop import AgentLoop
 from clients.protocol.addressing import label_for
 from symphony_fl.exchange.messages.sealed_box import SealedBoxes
 from symphony_fl.mesh.endpoint import Endpoint
-from symphony_fl.mesh.network import BATCH_SECONDS as BATCH_SECONDS
-from symphony_fl.mesh.network import IDLE_SECONDS as IDLE_SECONDS
-from symphony_fl.mesh.network import KIND as KIND
 from symphony_fl.mesh.network import MAX_QUEUED, DirectNetwork
 from symphony_fl.refusals import Refusal, UnknownSender
 

@@ -38,11 +38,6 @@ def counts(state: State, author: int, round: int, signer: bytes, settled: int) -
     return not is_excluded(state, author, round)
 
 
-def held_counts(state: State, author: int, round: int, data: bytes, settled: int) -> bool:
-    """Negate `is_excluded`, for programs of earlier releases. Neither `data` nor `settled` matters."""
-    return not is_excluded(state, author, round)
-
-
 def exclude(state: State, author: int, round: int, both: tuple[bytes, bytes]) -> bool:
     """Ignore an agent's updates from `round` on, and store `both` conflicting envelopes in `state` as evidence.
 

@@ -21,9 +21,7 @@ from __future__ import annotations
 
 from pydantic import BaseModel, Field, NonNegativeFloat, NonNegativeInt
 
-from symphony_fl.mesh.progress import EndReason, RunSummary
-from symphony_fl.mesh.progress import PeerProgress as PeerProgress
-from symphony_fl.mesh.progress import RunPhase as RunPhase
+from symphony_fl.mesh.progress import EndReason, PeerProgress, RunPhase, RunSummary
 
 LAUNCH = "launch"
 SYNC = "sync"

@@ -78,7 +78,6 @@ FRAME_SECONDS = 60.0  # timeout for sending or receiving a chunk of a frame
 LOCK_SECONDS = 10.0  # the previous process may still be exiting
 LOOK_SECONDS = 1.0  # between two checks whether the requester is still connected
 ROUND_MESSAGES = ("train", "evaluate")
-IDLE_SECONDS = scheduler.IDLE_SECONDS  # public in 0.2
 
 
 @dataclass

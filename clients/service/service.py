@@ -26,7 +26,7 @@ from clients.agents.agent import Agent
 from clients.agents.common_start import answer_start
 from clients.agents.joining import answer_state
 from clients.agents.relay import answer_sum
-from clients.autonomy.assignment import Assignment, read_assignment, write_active_run
+from clients.autonomy.assignment import read_assignment, write_active_run
 from clients.autonomy.driver import AutonomousRun, accept_launch
 from clients.home.home import Home
 from clients.home.homes import locate_node_home
@@ -75,6 +75,7 @@ from symphony_fl.config.recipe import RecipeError, recipe_from_json
 from symphony_fl.exchange.flat import digest
 from symphony_fl.learning.rl.rewards import take_reward_metrics
 from symphony_fl.learning.step_hook import Preempted
+from symphony_fl.mesh.assignment import Assignment
 from symphony_fl.mesh.endpoint import Endpoint
 from symphony_fl.society.actions import Work
 from symphony_fl.storage.cohort import read_cohort, write_cohort

@@ -22,7 +22,8 @@ from symphony_fl.build.learners import recipe_policy
 from symphony_fl.config.resources import Resources
 from symphony_fl.learning.memory.episodes import SOLVED
 from symphony_fl.learning.skills.structured import find_calls
-from symphony_fl.training.plan import TrainRequest, plan_training
+from symphony_fl.training.arguments import TrainRequest
+from symphony_fl.training.plan import plan_training
 
 STEPS = (
     "You do not know any id. Every request takes two calls, one after the other.\n"

@@ -14,7 +14,8 @@ from pathlib import Path
 import symphony_fl as sf
 from symphony_fl.experiment.frontier import figures, frontier_table
 from symphony_fl.experiment.tuning import TUNING_SEED, build_tuning_recipe
-from symphony_fl.training.plan import TrainRequest, plan_training
+from symphony_fl.training.arguments import TrainRequest
+from symphony_fl.training.plan import plan_training
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 COMMON = """rounds=10 selfplay=none reward=local tasks.validation=0 limits.threads=1 limits.at_once=1

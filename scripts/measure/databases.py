@@ -31,7 +31,8 @@ from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.sources.databases.answers import run_query
 from symphony_fl.storage.folders import made
 from symphony_fl.storage.versions import read_result
-from symphony_fl.training.plan import TrainRequest, plan_training
+from symphony_fl.training.arguments import TrainRequest
+from symphony_fl.training.plan import plan_training
 
 ARMS = {
     "main": "",

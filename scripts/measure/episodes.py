@@ -46,7 +46,8 @@ def prepare_symphony(folder: Path, prompts: int, samples: int) -> Callable[[], o
     from symphony_fl.learning.report import Meter
     from symphony_fl.learning.rl.grpo import GRPO
     from symphony_fl.learning.skills import get_skill
-    from symphony_fl.training.plan import TrainRequest, plan_training
+    from symphony_fl.training.arguments import TrainRequest
+    from symphony_fl.training.plan import plan_training
 
     data = folder / "home.csv"
     data.write_text("\n".join(["prompt", *REQUESTS]), encoding="utf-8")

@@ -34,7 +34,8 @@ from symphony_fl.learning.judges.verdicts import Comparison, Pair
 from symphony_fl.learning.model.adapters import get_policy
 from symphony_fl.learning.policy_generation import PolicyGeneration
 from symphony_fl.serving.finished_run import FinishedRun
-from symphony_fl.training.plan import TrainRequest, plan_training
+from symphony_fl.training.arguments import TrainRequest
+from symphony_fl.training.plan import plan_training
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 BASELINE = "longer is better"

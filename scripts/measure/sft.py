@@ -21,7 +21,8 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.learning.memory.episodes import SOLVED
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.rl.supervised import encode_targets
-from symphony_fl.training.plan import TrainRequest, plan_training
+from symphony_fl.training.arguments import TrainRequest
+from symphony_fl.training.plan import plan_training
 
 BATCH = 16
 

@@ -18,7 +18,8 @@ from symphony_fl.build.components import held_out_tasks
 from symphony_fl.build.learners import grpo_settings, recipe_learner, recipe_policy
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.rl.supervised import measure_loss
-from symphony_fl.training.plan import TrainRequest, plan_training
+from symphony_fl.training.arguments import TrainRequest
+from symphony_fl.training.plan import plan_training
 
 COMMON = "limits.threads=1 tasks.validation=0 memory=none tasks.order=shuffled"
 

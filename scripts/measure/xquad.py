@@ -23,7 +23,8 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.learning.saved_adapter import adapters_in, load_adapter
 from symphony_fl.serving.evaluation import evaluate_adapter
 from symphony_fl.sources.documents.skill import TEMPLATE
-from symphony_fl.training.plan import TrainRequest, plan_training
+from symphony_fl.training.arguments import TrainRequest
+from symphony_fl.training.plan import plan_training
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 AGENTS = 4

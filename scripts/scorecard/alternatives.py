@@ -29,7 +29,8 @@ from symphony_fl.learning.rl.rewards import score_completions
 from symphony_fl.learning.skills import Task
 from symphony_fl.sources.databases.names import quote_name
 from symphony_fl.storage.folders import write_json
-from symphony_fl.training.plan import TrainRequest, plan_training
+from symphony_fl.training.arguments import TrainRequest
+from symphony_fl.training.plan import plan_training
 
 PLAIN_SQL = ("tasks.rows.grammar=templates", "tasks.rows.candidates=0", "tasks.rows.max_new_tokens=256")
 WHOLE_TABLES = 50  # of a larger database, only the tables of our own prompt are shown

@@ -13,7 +13,8 @@ from scripts.measure.paired import describe_difference
 from scripts.scorecard.records import Record, read_scores
 from symphony_fl.build.components import build_row_skill
 from symphony_fl.config.options import Recipe
-from symphony_fl.training.plan import TrainRequest, plan_training
+from symphony_fl.training.arguments import TrainRequest
+from symphony_fl.training.plan import plan_training
 
 
 def plan_pooled(arguments: dict[str, Any], overrides: Sequence[str]) -> Recipe:

@@ -15,7 +15,6 @@ import typer
 from typer.core import TyperArgument, TyperCommand
 from typer.models import ArgumentInfo
 
-from symphony_fl.storage.folders import EXPERIMENT as EXPERIMENT
 from symphony_fl.storage.folders import FolderError, made, write_json
 from symphony_fl.storage.outputs import check_outputs, replace_outputs
 

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from symphony_fl.cli.arguments import (
-    EXPERIMENT,
     InProcess,
     PageFile,
     ResultFile,
@@ -40,6 +39,7 @@ from symphony_fl.cli.train import (
     add_flag,
     split_words,
 )
+from symphony_fl.storage.folders import EXPERIMENT
 
 if TYPE_CHECKING:
     from symphony_fl.config.options import Recipe

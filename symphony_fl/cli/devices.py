@@ -13,8 +13,7 @@ from typing import Annotated, Any
 import typer
 
 from symphony_fl.cli.arguments import ResultFile, write_result
-from symphony_fl.cli.members import invite as invite
-from symphony_fl.cli.members import network_folder as network_folder
+from symphony_fl.cli.members import network_folder
 
 DEFAULT_PORT = 9092
 LOCK_SECONDS = 10.0  # an agent process may still be exiting

@@ -52,8 +52,9 @@ from symphony_fl.reports.tables import summary_table
 from symphony_fl.storage.folders import MEMBER, closed_run_folder, quote_path, safe_name, symphony_folder
 from symphony_fl.storage.private import EdgeError, private_file, private_folder
 from symphony_fl.training import shared_task
+from symphony_fl.training.arguments import TrainRequest
 from symphony_fl.training.length import count_draws
-from symphony_fl.training.plan import TrainRequest, check_new_folder
+from symphony_fl.training.plan import check_new_folder
 
 _say = partial(print, flush=True)
 

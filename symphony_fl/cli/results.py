@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from symphony_fl.cli.arguments import (
-    EXPERIMENT,
     PageFile,
     ResultFile,
     StoreExperiment,
@@ -19,6 +18,7 @@ from symphony_fl.cli.arguments import (
     write_outputs,
 )
 from symphony_fl.cli.gateway import RunFolder, run_of
+from symphony_fl.storage.folders import EXPERIMENT
 
 if TYPE_CHECKING:
     from symphony_fl.reports.run_page import Errors

@@ -234,7 +234,7 @@ def _check_place(network: str | None, in_process: bool) -> None:
     """Reject a --network directory whose server is not running, or that is combined with --in-process."""
     if network is None:
         return
-    from symphony_fl.cli.devices import network_folder
+    from symphony_fl.cli.members import network_folder
     from symphony_fl.config.recipe import RecipeError
     from symphony_fl.edge.network import check_runs
 

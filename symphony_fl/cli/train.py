@@ -217,8 +217,9 @@ def train(
     from symphony_fl.build.preflight import preflight
     from symphony_fl.launch.flower import new_run_folder
     from symphony_fl.launch.resources import plan_resources, report_resources
+    from symphony_fl.training.arguments import TrainRequest
     from symphony_fl.training.cohorts import split_models
-    from symphony_fl.training.plan import TrainRequest, check_new_folder, plan_training, save_recipe
+    from symphony_fl.training.plan import check_new_folder, plan_training, save_recipe
     from symphony_fl.training.privacy import add_privacy_overrides
 
     folder = None if run_dir is None else Path(run_dir).expanduser().resolve()

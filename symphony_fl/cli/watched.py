@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from symphony_fl.build.checks import run_preflight
-from symphony_fl.cli.devices import network_folder
+from symphony_fl.cli.members import network_folder
 from symphony_fl.config.options import Recipe
 from symphony_fl.launch.display import Display, display
 from symphony_fl.launch.feasible import check_feasible

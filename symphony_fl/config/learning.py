@@ -7,7 +7,7 @@ from typing import ClassVar, Literal
 
 from symphony_fl import registry
 from symphony_fl.config.option import ComponentOptions, Options, option
-from symphony_fl.config.rows import RowsOptions as RowsOptions
+from symphony_fl.config.rows import RowsOptions
 from symphony_fl.config.trl import TRLConfigOptions
 
 

@@ -34,8 +34,7 @@ from symphony_fl.config.strategy import (
     GossipOptions,
     VirtualClockOptions,
 )
-from symphony_fl.config.tracking import EXPERIMENT as EXPERIMENT
-from symphony_fl.config.tracking import TrackingOptions as TrackingOptions
+from symphony_fl.config.tracking import TrackingOptions
 from symphony_fl.config.versions import ADDED, VERSION, dump_stable
 
 MAX_INVITED = 128

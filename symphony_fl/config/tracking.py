@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from symphony_fl.config.option import Options, option
-from symphony_fl.storage.folders import EXPERIMENT as EXPERIMENT
+from symphony_fl.storage.folders import EXPERIMENT
 
 MAX_CHECKPOINTS = 100  # bounds the disk space that a run takes on a device
 

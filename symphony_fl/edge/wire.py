@@ -213,6 +213,3 @@ def group(address: str) -> str:
     if ip.ipv4_mapped:
         return str(ip.ipv4_mapped)
     return str(ipaddress.ip_network((ip, 64), strict=False))
-
-
-ProposalStats = RejectionCounter  # its released name

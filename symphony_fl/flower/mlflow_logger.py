@@ -29,8 +29,9 @@ from symphony_fl.flower.baseline import watch_strategy
 from symphony_fl.flower.errors import GossipError
 from symphony_fl.flower.traffic import Stage, Traffic
 from symphony_fl.storage import folders
+from symphony_fl.storage.folders import EXPERIMENT
 from symphony_fl.tracking.delivery import SpoolDelivery
-from symphony_fl.tracking.spool import EXPERIMENT, PARENT, Spool, format_param
+from symphony_fl.tracking.spool import PARENT, Spool, format_param
 
 _log = getLogger("flwr")
 StrategyT = TypeVar("StrategyT", bound=Strategy)

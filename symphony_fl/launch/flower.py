@@ -31,7 +31,6 @@ from symphony_fl.launch.ray_cluster import read_cluster_address
 from symphony_fl.launch.reachability import watch_network
 from symphony_fl.launch.resources import allocate_resources, uses_cluster_accelerators
 from symphony_fl.launch.run_directory import Launch, open_launch
-from symphony_fl.launch.run_directory import prepare_folder as prepare_folder
 from symphony_fl.launch.staging import staged
 from symphony_fl.storage.folders import (
     private_opener,

@@ -27,8 +27,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from symphony_fl.environment import APP_FOLDER as APP_FOLDER
-from symphony_fl.environment import PYTHON, build_child_environment
+from symphony_fl.environment import APP_FOLDER, PYTHON, build_child_environment
 from symphony_fl.launch.credential import credentials, hand_to_flower
 from symphony_fl.launch.failure_causes import how_ended
 from symphony_fl.launch.processes import bind_to_parent

@@ -27,8 +27,3 @@ class PromptTooLong(Unusable):
     """A prompt that leaves no space for an answer in the model's context."""
 
     name = "too_long"
-
-
-# The released names, which `symphony_fl.refusals` uses for other errors.
-NotFinite = StepNotFinite
-TooLong = PromptTooLong

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from symphony_fl.learning.chat_endpoint import MAX_RESPONSE_BYTES as MAX_RESPONSE_BYTES
 from symphony_fl.learning.chat_endpoint import TIMEOUT, ChatEndpoint, EndpointError
 from symphony_fl.requests.planning import Messages, PlanError
 from symphony_fl.requests.request import RequestError

@@ -2,34 +2,11 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 from symphony_fl.requests.orchestrator import Orchestrator
 from symphony_fl.requests.readers import ReaderName, interpreter_of
 from symphony_fl.requests.society_network import SocietyNetwork
 from symphony_fl.serving.device_network import DeviceNetwork
-from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.serving.local_network import LocalNetwork
-
-
-def assistant_of(run: FinishedRun, reader: ReaderName = "phrases") -> tuple[Orchestrator, LocalNetwork]:
-    """Return an orchestrator that answers requests with a run's agents in this process, and their network.
-
-    `reader` selects the request parser; see `interpreter_of`.
-    """
-    network = LocalNetwork(run)
-    return build_orchestrator(network, reader), network
-
-
-def device_assistant(device: Path, reader: ReaderName = "phrases") -> Orchestrator:
-    """Return the orchestrator that asks the other devices through the one in this folder.
-
-    Raises
-    ------
-    EdgeError
-        It is not up, or takes part in no run.
-    """
-    return build_orchestrator(DeviceNetwork(device), reader)
 
 
 def build_orchestrator(

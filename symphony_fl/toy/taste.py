@@ -17,7 +17,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from symphony_fl.learning.feedback.contents import Content, Demonstration, Preference, Ranking, Reward
-from symphony_fl.learning.tasks.task_sampler import is_reserved
+from symphony_fl.learning.skills.base import is_reserved
 from symphony_fl.toy.symbolic import LETTERS
 
 LENGTHS = range(3, 7)

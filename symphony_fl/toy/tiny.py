@@ -22,8 +22,9 @@ import torch
 from tokenizers import AddedToken, Tokenizer, decoders, models, pre_tokenizers
 
 from symphony_fl.learning.model.model_cache import build_once, models_folder
+from symphony_fl.learning.model.threads import one_thread
 from symphony_fl.toy.symbolic import DIGITS, LETTERS, PUNCTUATION, SYMBOLIC, skill_token
-from symphony_fl.toy.warm_start import WarmStart, one_thread, warm_start
+from symphony_fl.toy.warm_start import WarmStart, warm_start
 
 if TYPE_CHECKING:  # transformers is imported only for a build, not for a cached model
     from transformers import LlamaForCausalLM, PreTrainedTokenizerFast

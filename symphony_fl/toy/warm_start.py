@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING
 import numpy as np
 import torch
 
-from symphony_fl.learning.model.threads import one_thread as one_thread
 from symphony_fl.learning.skills import Task
 from symphony_fl.learning.tasks.task_sampler import TaskSampler
 from symphony_fl.toy.symbolic import SYMBOLIC, question_of

@@ -50,7 +50,7 @@ def resolve_destination(uri: str = "", experiment: str = "", folder: Path | None
 
     An existing run in `folder` uses the variables that were saved when it was created.
     """
-    from symphony_fl.config.options import EXPERIMENT  # loads pydantic
+    from symphony_fl.storage.folders import EXPERIMENT  # loads pydantic
 
     fallback = _read_saved(folder) if folder and (folder / "recipe.json").exists() else _read_environment()
     if experiment in ("", EXPERIMENT):

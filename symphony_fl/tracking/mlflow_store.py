@@ -26,10 +26,10 @@ from mlflow.entities import (
 from mlflow.exceptions import MlflowException
 
 from symphony_fl.environment import bypass_proxy_for_loopback, hide_password
-from symphony_fl.storage.folders import SQLITE, locked, made, safe_name, sqlite_file
+from symphony_fl.storage.folders import EXPERIMENT, SQLITE, locked, made, safe_name, sqlite_file
 from symphony_fl.tracking.mlflow_model import write_model_files
 from symphony_fl.tracking.mlflow_traces import log_trace
-from symphony_fl.tracking.spool import EXPERIMENT, PARENT, Entry, StoreAway
+from symphony_fl.tracking.spool import PARENT, Entry, StoreAway
 
 LOG = logging.getLogger("symphony_fl.tracking.mlflow_store")
 MAKE_SECONDS = 300.0  # timeout while another process creates the store, which takes 3 CPU-seconds

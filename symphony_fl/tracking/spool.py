@@ -14,7 +14,6 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from symphony_fl.storage.folders import EXPERIMENT as EXPERIMENT
 from symphony_fl.storage.folders import private_opener, write_atomically
 from symphony_fl.storage.versions import add_version, check_file_version, check_version
 

@@ -116,7 +116,6 @@ from functools import cached_property
 from pathlib import Path
 from typing import Any, Literal, get_origin
 
-from symphony_fl.aliases import warn_deprecated
 from symphony_fl.config.option import Options
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
@@ -127,9 +126,7 @@ from symphony_fl.storage.folders import ORIGIN, count_recorded_agents, locked, q
 from symphony_fl.tracking.datasets import hash_task, list_datasets
 from symphony_fl.tracking.delivery import SpoolDelivery
 from symphony_fl.tracking.destination import is_inherited, resolve_destination
-from symphony_fl.tracking.spool import KILLED, PARENT, Spool, endings, read_ending
-from symphony_fl.tracking.spool import MAX_PARAM as MAX_PARAM
-from symphony_fl.tracking.spool import format_param as format_param
+from symphony_fl.tracking.spool import KILLED, PARENT, Spool, endings, format_param, read_ending
 from symphony_fl.tracking.system import measure_system
 
 LOG = logging.getLogger("symphony_fl.tracking.tracker")
@@ -323,11 +320,6 @@ class Tracker:
     def settle(self) -> None:
         """Wait up to a minute for the store to have every record. An unreachable store is not waited for."""
         self._deliverer.settle()
-
-    def deliver(self, seconds: float, patience: int) -> None:
-        """Wait up to `seconds + patience` for the store. Deprecated: use `settle`."""
-        warn_deprecated("Tracker.deliver", "Tracker.settle")
-        self._deliverer.settle(seconds + patience)
 
     def _append(self, entry: dict[str, Any]) -> None:
         """Queue a record, unless the store must not get its kind."""

@@ -19,9 +19,9 @@ from symphony_fl.learning.environments.permissions import Permissions
 from symphony_fl.learning.skills.reward_functions import save_definition, save_reward
 from symphony_fl.learning.skills.reward_source import SourceError
 from symphony_fl.storage.folders import closed_folder, symphony_folder, write_atomically
-from symphony_fl.training.arguments import asks_for_privacy
+from symphony_fl.training.arguments import TrainRequest, asks_for_privacy
 from symphony_fl.training.cohorts import split_models
-from symphony_fl.training.plan import TrainRequest, check_new_folder, plan_training, save_recipe
+from symphony_fl.training.plan import check_new_folder, plan_training, save_recipe
 from symphony_fl.training.privacy import add_privacy_overrides
 
 if TYPE_CHECKING:

@@ -24,9 +24,7 @@ from symphony_fl.training.adjustments.length import size_run
 from symphony_fl.training.adjustments.noise import choose_noise, choose_private_batch
 from symphony_fl.training.adjustments.validation import drop_small_validation
 from symphony_fl.training.adjustments.weights import choose_weights
-from symphony_fl.training.arguments import Arguments, list_keys, parse_request
-from symphony_fl.training.arguments import TrainRequest as TrainRequest
-from symphony_fl.training.arguments import parse_partition as parse_partition
+from symphony_fl.training.arguments import Arguments, TrainRequest, list_keys, parse_request
 from symphony_fl.training.choices import Choice, list_choices
 from symphony_fl.training.cohorts import choose_cohort_defaults, describe_models
 from symphony_fl.training.defaults import adjust, choose_defaults

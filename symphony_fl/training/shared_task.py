@@ -30,8 +30,8 @@ from symphony_fl.errors import printable
 from symphony_fl.launch.run_directory import read_run_name
 from symphony_fl.learning.model.checkpoint_options import infer_model_overrides
 from symphony_fl.storage.folders import MEMBER
-from symphony_fl.training.arguments import asks_for_privacy
-from symphony_fl.training.plan import TrainRequest, plan_training
+from symphony_fl.training.arguments import TrainRequest, asks_for_privacy
+from symphony_fl.training.plan import plan_training
 
 EVALUATIONS = 4  # per run, besides the one before training
 MAX_TYPO_ROWS = 2

@@ -21,7 +21,7 @@ from clients.home.home import Home
 from examples import THOROUGH
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.config.recipe import load_recipe
-from symphony_fl.launch.flower import prepare_folder
+from symphony_fl.launch.run_directory import prepare_folder
 
 pytestmark = pytest.mark.warm
 

@@ -9,10 +9,10 @@ import pytest
 
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.launch.feasible import check_simulated
-from symphony_fl.launch.flower import _stream_flwr, prepare_folder, run_recipe, simulation_of, started
+from symphony_fl.launch.flower import _stream_flwr, run_recipe, simulation_of, started
 from symphony_fl.launch.local_superlink import LaunchError, SuperLink
 from symphony_fl.launch.ray_cluster import ADDRESS
-from symphony_fl.launch.run_directory import open_launch
+from symphony_fl.launch.run_directory import open_launch, prepare_folder
 
 NOWHERE = SuperLink({}, "a-network")
 

@@ -8,8 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from symphony_fl.config.rows import WRITER_KEY_VARIABLE
 from symphony_fl.learning.chat_endpoint import MAX_RETRIES, REASONING_TOKENS
-from symphony_fl.sources.databases.selfplay.writers import API_KEY_VARIABLE, MAX_TOKENS, EndpointWriter
+from symphony_fl.sources.databases.selfplay.writers import MAX_TOKENS, EndpointWriter
 
 
 def reply(content, reason="stop", **fields):
@@ -39,7 +40,7 @@ def server(monkeypatch):
         await sleep(0)
 
     monkeypatch.setattr(asyncio, "sleep", skip_wait)
-    monkeypatch.setenv(API_KEY_VARIABLE, "test-key")
+    monkeypatch.setenv(WRITER_KEY_VARIABLE, "test-key")
     with ThreadingHTTPServer(("127.0.0.1", 0), Scripted) as server:
         server.calls, server.waits = [], []
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()

@@ -12,11 +12,12 @@ import pytest
 from pretrained import encoder_or_skip
 
 from symphony_fl import environment
+from symphony_fl.learning.chat_endpoint import MAX_RESPONSE_BYTES
 from symphony_fl.requests import planner_endpoint
 from symphony_fl.requests.aggregation import Answer
 from symphony_fl.requests.clarification import ClarifyingQuestion
 from symphony_fl.requests.orchestrator import Orchestrator
-from symphony_fl.requests.planner_endpoint import API_KEY_VARIABLE, MAX_RESPONSE_BYTES, EndpointModel
+from symphony_fl.requests.planner_endpoint import API_KEY_VARIABLE, EndpointModel
 from symphony_fl.requests.readers import interpreter_of
 from symphony_fl.requests.request import MAX_TEXT, Chat, Request, RequestError
 from symphony_fl.requests.task_graph import Step, TaskGraph

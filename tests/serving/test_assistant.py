@@ -15,8 +15,9 @@ from symphony_fl.learning.skills.requested import requested_task
 from symphony_fl.requests.execution import Solved
 from symphony_fl.requests.request import Request, RequestError
 from symphony_fl.requests.task_graph import TaskGraph
-from symphony_fl.serving.assistant import assistant_of
+from symphony_fl.serving.assistant import build_orchestrator
 from symphony_fl.serving.finished_run import FinishedRun
+from symphony_fl.serving.local_network import LocalNetwork
 from symphony_fl.serving.run_folder import latest_run
 from symphony_fl.storage.folders import FolderError
 
@@ -29,7 +30,7 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, list[str]]:
 
 def test_each_step_goes_to_the_specialist_whose_own_adapter_answers(run: tuple[Path, list[str]]) -> None:
     folder, dids = run
-    assistant, _ = assistant_of(FinishedRun(folder))
+    assistant = build_orchestrator(LocalNetwork(FinishedRun(folder)), "phrases")
     request = Request("sort dbca, then reverse it")
     graph = assistant.understand(request)
     assert isinstance(graph, TaskGraph)
@@ -51,7 +52,7 @@ def test_each_step_goes_to_the_specialist_whose_own_adapter_answers(run: tuple[P
 def test_outcomes_persist_and_change_routing(run: tuple[Path, list[str]]) -> None:
     folder, dids = run
     request = Request("sort dbca", answers=2)
-    assistant, _ = assistant_of(FinishedRun(folder))
+    assistant = build_orchestrator(LocalNetwork(FinishedRun(folder)), "phrases")
     response = asyncio.run(assistant.answer(request, _graph(assistant.understand(request))))
     (step,) = response.outcomes
     assert isinstance(step, Solved) and {answer.agent for answer in step.answers} == set(dids[:2])
@@ -61,7 +62,9 @@ def test_outcomes_persist_and_change_routing(run: tuple[Path, list[str]]) -> Non
 
 def test_requests_for_unavailable_skills_are_rejected(run: tuple[Path, list[str]]) -> None:
     with pytest.raises(RequestError, match="no agent in this network has a matching skill"):
-        assistant_of(FinishedRun(run[0]))[0].understand(Request("book a table for two"))
+        build_orchestrator(LocalNetwork(FinishedRun(run[0])), "phrases").understand(
+            Request("book a table for two")
+        )
 
 
 def test_folders_that_cannot_answer_are_rejected(tmp_path: Path) -> None:

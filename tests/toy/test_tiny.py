@@ -18,7 +18,8 @@ from transformers import AutoModelForCausalLM, AutoTokenizer
 
 from symphony_fl.learning.model import model_cache
 from symphony_fl.learning.model.model_cache import build_once, models_folder
-from symphony_fl.learning.tasks.task_sampler import TaskSampler, held_out, is_reserved
+from symphony_fl.learning.skills.base import is_reserved
+from symphony_fl.learning.tasks.task_sampler import TaskSampler, held_out
 from symphony_fl.toy import warm_start
 from symphony_fl.toy.symbolic import SYMBOLIC, question_of
 from symphony_fl.toy.tiny import build_tiny, initial_model, tiny_digest, tiny_tokenizer

@@ -12,7 +12,7 @@ from empty_store import empty_store
 from mlflow import MlflowClient
 
 from symphony_fl.config.recipe import load_recipe
-from symphony_fl.launch.flower import prepare_folder
+from symphony_fl.launch.run_directory import prepare_folder
 from symphony_fl.tracking.mlflow_store import log_summary, make_store
 from symphony_fl.tracking.tracker import Tracker, ended_run
 

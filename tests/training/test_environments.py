@@ -32,7 +32,8 @@ from symphony_fl.edge.bindings import parse_bindings
 from symphony_fl.examples import DATA
 from symphony_fl.launch.run_directory import prepare_folder
 from symphony_fl.learning.environments.episode import start_episodes
-from symphony_fl.learning.environments.toolkit import ToolkitError, load_toolkit
+from symphony_fl.learning.environments.toolkit import load_toolkit
+from symphony_fl.learning.environments.tools import ToolkitError
 from symphony_fl.learning.prompts.tool_formats import Turn
 from symphony_fl.learning.rl.batches import encoded
 from symphony_fl.learning.rl.sampling import decode_completions

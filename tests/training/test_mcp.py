@@ -26,7 +26,8 @@ from symphony_fl.edge.bindings import parse_bindings
 from symphony_fl.learning.environments.servers import connection
 from symphony_fl.learning.environments.servers.secrets import Secrets
 from symphony_fl.learning.environments.servers.settings import ServerSettings, read_servers
-from symphony_fl.learning.environments.toolkit import ToolkitError, load_toolkit
+from symphony_fl.learning.environments.toolkit import load_toolkit
+from symphony_fl.learning.environments.tools import ToolkitError
 from symphony_fl.learning.prompts.tool_formats import Turn
 from symphony_fl.learning.skills import get_skill
 

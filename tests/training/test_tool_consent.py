@@ -23,7 +23,8 @@ import symphony_fl as sf
 from symphony_fl.build.learners import recipe_policy
 from symphony_fl.cli.main import main
 from symphony_fl.learning.environments.permissions import Access
-from symphony_fl.learning.environments.toolkit import ToolkitError, load_toolkit
+from symphony_fl.learning.environments.toolkit import load_toolkit
+from symphony_fl.learning.environments.tools import ToolkitError
 from symphony_fl.learning.prompts.tool_formats import Turn
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.serving.predict_journal import Journal

@@ -47,7 +47,7 @@ def noise_for(epsilon: float) -> float:
     """Return the DP-SGD noise multiplier at which `STEPS` full-batch steps together spend `epsilon`."""
     from dp_accounting import GaussianDpEvent, SelfComposedDpEvent, calibrate_dp_mechanism, rdp
 
-    from symphony_fl.learning.feedback.privacy import DELTA, ORDERS
+    from symphony_fl.learning.privacy.accounting import DELTA, ORDERS
 
     return float(
         calibrate_dp_mechanism(

@@ -18,7 +18,6 @@ import numpy as np
 import zstandard
 
 from symphony_fl import refusals
-from symphony_fl.aliases import accept_old_keyword
 from symphony_fl.exchange.codecs.codec import Codec
 from symphony_fl.exchange.codecs.floats import CodingError, NotFiniteError
 from symphony_fl.exchange.codecs.indices import IndicesError, decode_indices, encode_indices
@@ -58,7 +57,6 @@ class Sealed(NamedTuple):
     update: Update
 
 
-@accept_old_keyword("terms", "session")
 def seal(
     session: Session,
     private_key: bytes,

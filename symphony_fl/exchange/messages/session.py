@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from symphony_fl.aliases import accept_old_keyword, warn_deprecated
 from symphony_fl.exchange.codecs.codec import Codec
 from symphony_fl.exchange.flat import DIGEST_BYTES
 from symphony_fl.exchange.messages.header import HEADER_LIMIT, KINDS, RewardReport
@@ -60,7 +59,6 @@ class Session:
         return max(own, self.foreign_bytes)
 
 
-@accept_old_keyword("terms", "session")
 @dataclass(frozen=True)
 class Expectation:
     """The criteria by which a receiver accepts envelopes.
@@ -84,12 +82,6 @@ class Expectation:
     max_round: int = 1 << 20
     mixed: bool = False
     replaced: Mapping[str, tuple[str, int]] = field(default_factory=dict)
-
-    @property
-    def terms(self) -> Session:
-        """Deprecated name of `session`."""
-        warn_deprecated("Expectation.terms", "Expectation.session")
-        return self.session
 
     def accepted(self, update: Update) -> None:
         """Remove an update's round from its sender's `missing` rounds, and add the rounds that it skipped.

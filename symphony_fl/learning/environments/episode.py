@@ -18,7 +18,8 @@ from symphony_fl.storage.transcripts import Step, format_transcript
 
 if TYPE_CHECKING:
     from symphony_fl.learning.prompts.prompt import Prompt
-    from symphony_fl.learning.prompts.tool_formats import Call, ToolFormat, Turn
+    from symphony_fl.learning.prompts.short_calls import Call
+    from symphony_fl.learning.prompts.tool_formats import ToolFormat, Turn
 
 MAX_TOKEN_CHARACTERS = 32  # bounds the text that is tokenized to cut a result
 BRIEF_TOKENS = 10
@@ -146,7 +147,7 @@ class Episode:
 
     def add_turn(self, ids: Sequence[int], logprobs: Sequence[float], ending: str = "") -> Turn:
         """Record a turn and return its reading. `ending` names the limit that cut it off, if any."""
-        from symphony_fl.learning.prompts.tool_formats import format_call
+        from symphony_fl.learning.prompts.short_calls import format_call
 
         turn = self.scenario.format.read_turn(ids, [*self.prompt_ids, *self.ids], self.signatures)
         self._extend(ids, logprobs)

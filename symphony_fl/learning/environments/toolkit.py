@@ -43,8 +43,7 @@ from symphony_fl.learning.environments.loading import (
 from symphony_fl.learning.environments.permissions import READ_ONLY, Access
 from symphony_fl.learning.environments.seeding import call_seeded, restore_generators
 from symphony_fl.learning.environments.servers.server import Session, load_servers
-from symphony_fl.learning.environments.tools import Tool
-from symphony_fl.learning.environments.tools import ToolkitError as ToolkitError
+from symphony_fl.learning.environments.tools import Tool, ToolkitError
 from symphony_fl.learning.environments.worker import TimeLimitError, Worker, get_worker, run_calls
 from symphony_fl.learning.skills.reward_functions import describe_error
 from symphony_fl.storage.folders import is_json_file

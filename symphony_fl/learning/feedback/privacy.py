@@ -26,8 +26,6 @@ import numpy as np
 from symphony_fl.learning.feedback.contents import Preference
 from symphony_fl.learning.feedback.records import Provenance, Record
 from symphony_fl.learning.feedback.store import FeedbackStore
-from symphony_fl.learning.privacy.accounting import DELTA as DELTA
-from symphony_fl.learning.privacy.accounting import ORDERS as ORDERS
 from symphony_fl.learning.privacy.accounting import Steps, compute_renyi_epsilon
 
 

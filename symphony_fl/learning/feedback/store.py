@@ -8,7 +8,7 @@ Reading. Training never writes here; its result is committed to the agent's stat
 in digest order from a random start, wrapping around. This samples without replacement at the cost of an index
 lookup, and does not depend on the insertion order.
 
-A tenth of all prompts is held out (`tasks/task_sampler.is_reserved`): their records are used only for
+A tenth of all prompts is held out (`skills/base.is_reserved`): their records are used only for
 evaluation.
 
 The store also holds experts' guides, with counts of the answers that lacked their required elements.
@@ -32,7 +32,7 @@ from symphony_fl.learning.feedback.contents import (
     content_length,
 )
 from symphony_fl.learning.feedback.records import DIGEST_BYTES, Provenance, Record
-from symphony_fl.learning.tasks.task_sampler import is_reserved
+from symphony_fl.learning.skills.base import is_reserved
 
 FILE = "feedback.sqlite"  # in an agent's state directory; on a device, next to its key and shared by all runs
 FORMAT = 1  # PRAGMA user_version of the file

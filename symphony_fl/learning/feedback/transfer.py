@@ -167,11 +167,6 @@ def records_of(
             yield record
 
 
-def read_values(path: Path) -> Iterator[tuple[int, Any]]:
-    """Yield a source's numbered rows as they are, with a `RowError` in place of each unreadable one."""
-    return ((row_number, row) for _, row_number, row in _stream_rows(path, Layout(), []))
-
-
 def _stream_rows(path: Path, layout: Layout, notes: list[str]) -> Iterator[tuple[Part, int, Any]]:
     """Yield (file or sheet, row number, row or `RowError`), and append the reader's format guesses to `notes`.
 

@@ -18,7 +18,6 @@ import torch
 from safetensors import SafetensorError
 
 from symphony_fl import registry
-from symphony_fl.aliases import accept_old_keyword
 from symphony_fl.errors import get_first_line
 from symphony_fl.learning.model.llama_weights import LlamaWeights, read_llama
 from symphony_fl.learning.model.model_check import (
@@ -49,7 +48,6 @@ logger = logging.getLogger(__name__)
 _LLAMA_FILES = ("config.json", "generation_config.json", "model.safetensors")
 
 
-@accept_old_keyword("model", "loaded")
 @dataclass(eq=False)
 class Base:
     """A frozen model, its tokenizer and the digest of its weights.

@@ -28,9 +28,7 @@ from symphony_fl.data.values import parse_nested
 from symphony_fl.learning.model.tokenizer import with_plain_text
 from symphony_fl.learning.prompts.markers import decode_texts
 from symphony_fl.learning.prompts.prompt import Prompt
-from symphony_fl.learning.prompts.short_calls import Call as Call
-from symphony_fl.learning.prompts.short_calls import describe_tool, parse_calls
-from symphony_fl.learning.prompts.short_calls import format_call as format_call
+from symphony_fl.learning.prompts.short_calls import Call, describe_tool, format_call, parse_calls
 from symphony_fl.learning.prompts.targets import close_reasoning, fit_reasoning
 from symphony_fl.learning.skills.structured import find_calls
 

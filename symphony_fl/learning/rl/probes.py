@@ -23,8 +23,8 @@ from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.rewards import score_groups
 from symphony_fl.learning.skills import ProposalError, Task, get_skill
-from symphony_fl.learning.skills.base import ProposingSkill, Skill
-from symphony_fl.learning.tasks.task_sampler import draw_training_task, is_reserved
+from symphony_fl.learning.skills.base import ProposingSkill, Skill, is_reserved
+from symphony_fl.learning.tasks.task_sampler import draw_training_task
 
 _STREAM = 0x50524F42  # separates this stream from others drawn from the same seed
 

@@ -16,9 +16,7 @@ from typing import Any, Protocol
 import numpy as np
 
 from symphony_fl.learning.skills import SkillError, Task, get_skill
-from symphony_fl.learning.skills.base import RESERVED_ONE_IN as RESERVED_ONE_IN
-from symphony_fl.learning.skills.base import Skill
-from symphony_fl.learning.skills.base import is_reserved as is_reserved
+from symphony_fl.learning.skills.base import Skill, is_reserved
 from symphony_fl.learning.skills.datasets.benchmark_tests import TEST_TASKS
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 

@@ -13,8 +13,7 @@ from dataclasses import dataclass, replace
 
 from symphony_fl.learning.executors.allowance import Allowance
 from symphony_fl.learning.skills import SKILLS, ProposalError, ProposingSkill, Task
-from symphony_fl.learning.skills.base import ComputingSkill, ExecutingSkill
-from symphony_fl.learning.tasks.task_sampler import is_reserved
+from symphony_fl.learning.skills.base import ComputingSkill, ExecutingSkill, is_reserved
 
 
 @dataclass(frozen=True)

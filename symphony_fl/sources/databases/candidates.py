@@ -24,9 +24,10 @@ from symphony_fl.sources.databases.mismatches import Question, sum_penalties
 from symphony_fl.sources.databases.names import quote_cell, quote_name
 from symphony_fl.sources.databases.repairs import list_repairs
 from symphony_fl.sources.databases.resolver import Resolved, list_resolutions
-from symphony_fl.sources.databases.schema import PRACTICE_ROWS, Column, Schema, read_day
+from symphony_fl.sources.databases.schema import PRACTICE_ROWS, Schema, read_day
 from symphony_fl.sources.databases.scoring import LIMITS, selects_constant
 from symphony_fl.sources.databases.syntax import convert_quoted_texts, write_short
+from symphony_fl.sources.databases.tables import Column
 
 REPAIRED = 3  # of the likeliest completions
 MAX_REPAIRS = 2  # in a row

@@ -41,15 +41,9 @@ from symphony_fl.sources.databases.names import (
     spell_name,
     split_words,
 )
-from symphony_fl.sources.databases.schema import (
-    MAX_VALUE_CHARS,
-    READ_LIMITS,
-    Column,
-    Schema,
-    Table,
-    is_nameable,
-)
+from symphony_fl.sources.databases.schema import MAX_VALUE_CHARS, READ_LIMITS, Schema, is_nameable
 from symphony_fl.sources.databases.snapshots import read_manifest, read_server_values
+from symphony_fl.sources.databases.tables import Column, Table
 
 WHOLE_COLUMNS = 64
 LINKED_TABLES = 8  # that are chosen from a larger schema

@@ -13,8 +13,9 @@ from symphony_fl.sources.databases.grammar.wording import MONTHS, NUMBERS, find_
 from symphony_fl.sources.databases.linking import MAX_VALUES, find_values, list_terms
 from symphony_fl.sources.databases.names import Words, contains_words, spell_name, split_words
 from symphony_fl.sources.databases.resolver import Resolved
-from symphony_fl.sources.databases.schema import Column, Schema, Table
+from symphony_fl.sources.databases.schema import Schema
 from symphony_fl.sources.databases.syntax import convert_quoted_texts
+from symphony_fl.sources.databases.tables import Column, Table
 
 # In log-odds; near the weights of a log-linear fit on four databases of Spider.
 PENALTIES = {

@@ -21,8 +21,9 @@ from symphony_fl.sources.databases.names import (
     spell_name,
 )
 from symphony_fl.sources.databases.queries import Filter, Query
-from symphony_fl.sources.databases.schema import Column, Schema
+from symphony_fl.sources.databases.schema import Schema
 from symphony_fl.sources.databases.shapes import choose
+from symphony_fl.sources.databases.tables import Column
 
 
 def _split(text: str) -> list[str]:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.sources.databases.names import quote_cell, quote_name
-from symphony_fl.sources.databases.schema import Column, Link
+from symphony_fl.sources.databases.tables import Column, Link
 
 
 @dataclass(frozen=True)

@@ -26,9 +26,8 @@ from symphony_fl.sources.databases.filters import count_rows_once, split_contrad
 from symphony_fl.sources.databases.joins import Forks, Joins, MissingLink, replace_large_exists
 from symphony_fl.sources.databases.linking import list_spellings
 from symphony_fl.sources.databases.names import make_singular, spell_name, split_words
-from symphony_fl.sources.databases.routes import MAX_HOPS as MAX_HOPS
-from symphony_fl.sources.databases.routes import list_links as list_links
-from symphony_fl.sources.databases.schema import Column, Schema
+from symphony_fl.sources.databases.routes import MAX_HOPS
+from symphony_fl.sources.databases.schema import Schema
 from symphony_fl.sources.databases.syntax import (
     convert_quoted_texts,
     identify,
@@ -36,6 +35,7 @@ from symphony_fl.sources.databases.syntax import (
     list_own,
     write_short,
 )
+from symphony_fl.sources.databases.tables import Column
 
 MAX_QUERY_CHARS = 2000
 MAX_RESOLUTIONS = 4

@@ -13,7 +13,8 @@ from typing import NamedTuple
 
 import networkx as nx
 
-from symphony_fl.sources.databases.schema import Link, Schema
+from symphony_fl.sources.databases.schema import Schema
+from symphony_fl.sources.databases.tables import Link
 
 MAX_HOPS = 8
 MAX_ROUTES = 64

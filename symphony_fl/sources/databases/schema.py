@@ -34,10 +34,7 @@ from symphony_fl.sources.databases.keys import find_links
 from symphony_fl.sources.databases.names import is_code_column, quote_name, spell_name
 from symphony_fl.sources.databases.reading import DEFAULT_READING, Reading
 from symphony_fl.sources.databases.snapshots import MANIFEST, locate_database, read_manifest
-from symphony_fl.sources.databases.tables import Column as Column
-from symphony_fl.sources.databases.tables import Kind as Kind
-from symphony_fl.sources.databases.tables import Link as Link
-from symphony_fl.sources.databases.tables import Table as Table
+from symphony_fl.sources.databases.tables import Column, Kind, Link, Table
 
 MAX_TABLES = 5000
 PRACTICE_ROWS = 10_000  # leading rows of a table on which generated questions are answered

@@ -22,7 +22,8 @@ from symphony_fl.learning.skills.sql.text2sql import GOLD_LIMITS
 from symphony_fl.sources.databases.answers import ServerDatabase, run_query
 from symphony_fl.sources.databases.linking import find_values
 from symphony_fl.sources.databases.names import Words, contains_words, spell_cell, split_words
-from symphony_fl.sources.databases.schema import Schema, Table, read_day
+from symphony_fl.sources.databases.schema import Schema, read_day
+from symphony_fl.sources.databases.tables import Table
 
 LIMITS = GOLD_LIMITS  # also of completions, which read the same large tables
 _UNITS = "$€£¥₹% \u00a0\u202f"

@@ -12,7 +12,8 @@ import numpy as np
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.sources.databases.names import spell_cell
 from symphony_fl.sources.databases.queries import Filter, Query
-from symphony_fl.sources.databases.schema import Column, Link, Schema, Table, is_nameable
+from symphony_fl.sources.databases.schema import Schema, is_nameable
+from symphony_fl.sources.databases.tables import Column, Link, Table
 
 T = TypeVar("T")
 _ORDERED = ("number", "year", "date")

@@ -15,7 +15,6 @@ from typing import Any
 
 import numpy as np
 
-from symphony_fl.config.rows import WRITER_KEY_VARIABLE
 from symphony_fl.data.errors import DataError
 from symphony_fl.data.examples import Example
 from symphony_fl.data.tables import Table
@@ -40,7 +39,6 @@ from symphony_fl.sources.databases.snapshots import locate_database
 
 TEMPLATE = "Write an SQLite query.\nTables: {tables}\nQuestion: {question}"
 OWN_WRITER = "self"
-API_KEY_VARIABLE = WRITER_KEY_VARIABLE
 LEVELS = {shape: level for level, shape in enumerate(SHAPES, start=1)}
 OWNER_LEVEL = len(SHAPES) + 1
 SAMPLED_TASKS = 64  # that stand for the generated ones in checks and estimates

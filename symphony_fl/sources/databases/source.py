@@ -15,7 +15,7 @@ from symphony_fl.config.learning import EpisodicOptions, LearnabilityOptions, Qu
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.paths import is_postgres_url
 from symphony_fl.config.recipe import LocalRecipeError, RecipeError
-from symphony_fl.config.rows import RowsOptions
+from symphony_fl.config.rows import WRITER_KEY_VARIABLE, RowsOptions
 from symphony_fl.data.errors import DataError
 from symphony_fl.errors import printable
 from symphony_fl.learning.chat_endpoint import ChatEndpoint, EndpointError
@@ -28,7 +28,6 @@ from symphony_fl.sources.databases.reading import Reading, matches, parse_key
 from symphony_fl.sources.databases.shapes import SHAPES
 from symphony_fl.sources.databases.sheets import has_linked_sheets
 from symphony_fl.sources.databases.skill import (
-    API_KEY_VARIABLE,
     OWN_WRITER,
     OWNER_LEVEL,
     DatabaseSkill,
@@ -155,7 +154,7 @@ class Databases(Source):
                 raise RecipeError("tasks.rows.writer (--writer): needs learner.supervised above 0")
             try:
                 if "://" in writer:
-                    ChatEndpoint(writer, API_KEY_VARIABLE)
+                    ChatEndpoint(writer, WRITER_KEY_VARIABLE)
             except EndpointError as error:
                 raise LocalRecipeError(f"tasks.rows.writer: {error}") from None
 

@@ -17,14 +17,11 @@ from symphony_fl.data.errors import DataError
 from symphony_fl.errors import printable
 from symphony_fl.learning.skills.base import MIN_SUPPORT, Scorer
 from symphony_fl.learning.skills.sql.text2sql import extract_query
-from symphony_fl.sources.databases.candidates import MAX_CANDIDATES as MAX_CANDIDATES
-from symphony_fl.sources.databases.candidates import REPAIRED as REPAIRED
-from symphony_fl.sources.databases.candidates import Candidate as Candidate
-from symphony_fl.sources.databases.candidates import CandidateSearch
-from symphony_fl.sources.databases.mismatches import PENALTIES as PENALTIES
+from symphony_fl.sources.databases.candidates import Candidate, CandidateSearch
 from symphony_fl.sources.databases.mismatches import Question, sum_penalties
 from symphony_fl.sources.databases.names import quote_name
-from symphony_fl.sources.databases.schema import Schema, Table
+from symphony_fl.sources.databases.schema import Schema
+from symphony_fl.sources.databases.tables import Table
 from symphony_fl.sources.databases.vocabulary import Vocabulary
 
 MODEL_WEIGHT = 0.5  # of a log-probability in a vote

@@ -23,7 +23,6 @@ from symphony_fl.learning.environments.toolkit import Toolkit
 from symphony_fl.learning.skills.answers import infer_metric
 from symphony_fl.learning.skills.base import SkillError
 from symphony_fl.learning.skills.datasets.row_sets import RowSet
-from symphony_fl.sources.environments.limits import EPISODE_TOKENS as EPISODE_TOKENS
 from symphony_fl.sources.environments.limits import THINKING_TOKENS, choose_limits
 from symphony_fl.sources.environments.logs import DEMONSTRATION, ORIGINAL
 from symphony_fl.sources.environments.skill import DECLARE, EnvironmentSkill, list_kinds

@@ -24,7 +24,8 @@ from symphony_fl.data.tables import Table
 from symphony_fl.data.units import hash_row
 from symphony_fl.data.values import is_conversation
 from symphony_fl.learning.environments.arguments import get_cell
-from symphony_fl.learning.environments.toolkit import ROUTE, Toolkit, ToolkitError
+from symphony_fl.learning.environments.toolkit import ROUTE, Toolkit
+from symphony_fl.learning.environments.tools import ToolkitError
 from symphony_fl.learning.skills.answers import check_answer
 from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, Stamp
 from symphony_fl.sources.environments.logs import split_logs

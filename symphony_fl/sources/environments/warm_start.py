@@ -16,9 +16,10 @@ from typing import Any
 
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.prompts.context import prompt_tokens
+from symphony_fl.learning.prompts.short_calls import Call
 from symphony_fl.learning.prompts.targets import close_reasoning
 from symphony_fl.learning.prompts.task_form import TaskForm
-from symphony_fl.learning.prompts.tool_formats import Call, Signature, Turn, choose_tool_format
+from symphony_fl.learning.prompts.tool_formats import Signature, Turn, choose_tool_format
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.demonstrations import compute_episode_losses
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient

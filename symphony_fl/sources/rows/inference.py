@@ -10,8 +10,7 @@ import numpy as np
 
 from symphony_fl.build.preflight import sample_indices
 from symphony_fl.config.paths import parse_reward_model
-from symphony_fl.config.rows import MAX_LISTED_LABELS as MAX_LISTED_LABELS
-from symphony_fl.config.rows import RowsOptions
+from symphony_fl.config.rows import MAX_LISTED_LABELS, RowsOptions
 from symphony_fl.data.conversations import has_chat_markup
 from symphony_fl.data.examples import NO_ANSWER, Example, Examples, load_examples
 from symphony_fl.data.labels import split_labels

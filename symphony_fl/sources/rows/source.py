@@ -176,7 +176,7 @@ ROWS = Rows()
 
 def _choose_label_defaults(plan: PlanContext, rows: Values, targets: int, *, proposes: bool) -> list[Choice]:
     """Return the parts of the preset for labels, given the general number of `targets` in a step."""
-    from symphony_fl.sources.rows.inference import MAX_LISTED_LABELS
+    from symphony_fl.config.rows import MAX_LISTED_LABELS
 
     choices = select_parts("labels", "targets")
     if plan.on_devices or rows.get("files") or rows["partition"] in ("dirichlet", "column"):

@@ -26,7 +26,7 @@ from symphony_fl.exchange.messages.task_message import (
 )
 from symphony_fl.identity.did_key import did_from_public_key, public_key_of
 from symphony_fl.learning.report import Attempt
-from symphony_fl.learning.tasks.task_sampler import is_reserved
+from symphony_fl.learning.skills.base import is_reserved
 from symphony_fl.learning.tasks.task_sharing import Proposal
 from symphony_fl.toy.symbolic import SYMBOLIC
 

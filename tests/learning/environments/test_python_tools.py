@@ -2,8 +2,8 @@
 
 import pytest
 
-from symphony_fl.learning.environments.toolkit import ToolkitError, load_toolkit
-from symphony_fl.learning.environments.tools import build_signature, build_tool
+from symphony_fl.learning.environments.toolkit import load_toolkit
+from symphony_fl.learning.environments.tools import ToolkitError, build_signature, build_tool
 from symphony_fl.learning.prompts.short_calls import describe_tool, format_call, parse_calls
 
 TYPED = '''

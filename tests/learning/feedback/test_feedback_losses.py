@@ -18,7 +18,8 @@ from symphony_fl.learning.feedback.algorithms.group_relative import rloo_advanta
 from symphony_fl.learning.feedback.algorithms.ppo import generalized_advantages, ppo_loss
 from symphony_fl.learning.feedback.algorithms.rehearsal import kl_divergence
 from symphony_fl.learning.feedback.algorithms.rrhf import rrhf_loss
-from symphony_fl.learning.feedback.privacy import DELTA, epsilon_spent, flip_rate
+from symphony_fl.learning.feedback.privacy import epsilon_spent, flip_rate
+from symphony_fl.learning.privacy.accounting import DELTA
 
 EXACT = {"rel": 1e-12, "abs": 1e-12}
 

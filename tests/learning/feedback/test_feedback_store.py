@@ -34,7 +34,7 @@ from symphony_fl.learning.feedback.formats import WRITERS, read, write
 from symphony_fl.learning.feedback.records import Provenance, Record, signed
 from symphony_fl.learning.feedback.store import FeedbackFileError, FeedbackStore
 from symphony_fl.learning.feedback.transfer import as_dataset, export_file, import_file
-from symphony_fl.learning.tasks.task_sampler import is_reserved
+from symphony_fl.learning.skills.base import is_reserved
 
 SAID = Provenance(role="expert", domain="medicine", consent=True)
 TEXT = st.text(st.characters(codec="utf-8"), min_size=1, max_size=8)

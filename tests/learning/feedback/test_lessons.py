@@ -18,11 +18,11 @@ from symphony_fl.learning.feedback.algorithms.student import Student
 from symphony_fl.learning.feedback.contents import Demonstration, Document, Preference, Ranking, Reward
 from symphony_fl.learning.feedback.learner import TaughtLearner
 from symphony_fl.learning.feedback.measures import agreement
-from symphony_fl.learning.feedback.privacy import ORDERS
 from symphony_fl.learning.feedback.readable import readable_contents
 from symphony_fl.learning.feedback.records import Record
 from symphony_fl.learning.feedback.store import FeedbackStore
 from symphony_fl.learning.model.adapters import Policy
+from symphony_fl.learning.privacy.accounting import ORDERS
 from symphony_fl.learning.prompts.task_form import FEW_SHOT
 from symphony_fl.learning.report import Learner, LearnReport, Meter
 from symphony_fl.learning.rl.batches import encoded

@@ -154,14 +154,6 @@ def test_a_folder_of_parquet_shards(store, tmp_path) -> None:
     assert list_contents(store) == [PAIR] and "test-00000-of-00001.parquet, row 2: chosen" in counts.first_bad
 
 
-def test_the_reader_of_release_0_2_still_yields_numbered_values(tmp_path) -> None:
-    with pytest.warns(DeprecationWarning):
-        from symphony_fl.learning.feedback.json_file import NotJSON, json_values
-
-    first, (number, error) = json_values(write(tmp_path / "a.jsonl", json.dumps(ROW) + "\n\n{"))
-    assert first == (1, ROW) and number == 3 and isinstance(error, NotJSON)
-
-
 def test_a_pipe_is_read_whole(store, tmp_path) -> None:
     os.mkfifo(tmp_path / "pipe")
     writer = threading.Thread(target=write, args=(tmp_path / "pipe", ROW), daemon=True)

@@ -33,8 +33,8 @@ from symphony_fl.learning.selfplay.proposers import (
 from symphony_fl.learning.selfplay.scoring import ProposalStats
 from symphony_fl.learning.selfplay.selfplay import SelfPlay, SelfPlaySettings
 from symphony_fl.learning.skills import ProposalError, SkillError, Task
+from symphony_fl.learning.skills.base import is_reserved
 from symphony_fl.learning.tasks.curriculum import Curriculum
-from symphony_fl.learning.tasks.task_sampler import is_reserved
 from symphony_fl.toy.symbolic import FAR, LONG, SYMBOLIC, SymbolicSkill, question_of
 
 torch.set_num_threads(1)

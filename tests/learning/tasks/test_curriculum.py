@@ -15,6 +15,7 @@ from symphony_fl.exchange.messages.header import RewardReport
 from symphony_fl.learning.memory.episodes import Cell, Counts
 from symphony_fl.learning.rl.shared_reward import SharedReward
 from symphony_fl.learning.skills import SkillError, get_skill
+from symphony_fl.learning.skills.base import is_reserved
 from symphony_fl.learning.tasks.curriculum import (
     Curriculum,
     emphasis,
@@ -23,7 +24,7 @@ from symphony_fl.learning.tasks.curriculum import (
     opened_by_evidence,
     opened_by_mastery,
 )
-from symphony_fl.learning.tasks.task_sampler import TaskSampler, is_reserved
+from symphony_fl.learning.tasks.task_sampler import TaskSampler
 
 SKILLS = ["reverse", "sort", "next", "add"]
 SAMPLES = 8

@@ -11,8 +11,9 @@ import pytest
 from symphony_fl.learning.memory.episodes import Episode
 from symphony_fl.learning.memory.memory import Memory
 from symphony_fl.learning.skills import Task, get_skill
+from symphony_fl.learning.skills.base import is_reserved
 from symphony_fl.learning.tasks.replay import ReplaySampler, alike, renewed, stored
-from symphony_fl.learning.tasks.task_sampler import InTurns, TaskSampler, is_reserved
+from symphony_fl.learning.tasks.task_sampler import InTurns, TaskSampler
 
 
 @pytest.fixture

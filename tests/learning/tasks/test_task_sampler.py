@@ -12,8 +12,9 @@ from hypothesis import strategies as st
 
 from examples import examples
 from symphony_fl.learning.skills import SKILLS, SkillError, Task
+from symphony_fl.learning.skills.base import is_reserved
 from symphony_fl.learning.tasks import task_sampler as module
-from symphony_fl.learning.tasks.task_sampler import TaskSampler, held_out, is_reserved
+from symphony_fl.learning.tasks.task_sampler import TaskSampler, held_out
 from symphony_fl.toy.symbolic import SYMBOLIC
 
 NAMES = [skill.name for skill in SYMBOLIC]

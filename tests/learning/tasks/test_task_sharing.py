@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 
 from examples import examples
 from symphony_fl.learning.skills import SKILLS, Task
-from symphony_fl.learning.tasks.task_sampler import draw_training_task, is_reserved
+from symphony_fl.learning.skills.base import is_reserved
+from symphony_fl.learning.tasks.task_sampler import draw_training_task
 from symphony_fl.learning.tasks.task_sharing import (
     Proposal,
     TaskRefused,

@@ -7,7 +7,7 @@ from collections import Counter
 import numpy as np
 
 from clients.agents.agent import Agent
-from clients.autonomy.assignment import Assignment, read_assignment
+from clients.autonomy.assignment import read_assignment
 from clients.autonomy.loop import AgentLoop
 from clients.autonomy.tree_loop import TreeLoop
 from clients.exchange.replicated import list_updates
@@ -18,6 +18,7 @@ from symphony_fl.exchange.messages.envelope import read_again
 from symphony_fl.exchange.replication.records import seal_revocation
 from symphony_fl.exchange.rules.rule import Received
 from symphony_fl.identity.did_key import did_from_public_key, public_key_of
+from symphony_fl.mesh.assignment import Assignment
 from symphony_fl.mesh.invitations import issue_invitation
 
 OPERATOR_KEY = bytes(range(32))

@@ -26,8 +26,6 @@ from symphony_fl.learning.feedback.contents import Content, Preference
 from symphony_fl.learning.feedback.records import Record
 from symphony_fl.learning.model.forward import BudgetedForward
 from symphony_fl.learning.privacy import mechanism
-from symphony_fl.learning.privacy.pass_size import AT_ONCE as AT_ONCE
-from symphony_fl.learning.privacy.pass_size import ENTRIES as ENTRIES
 from symphony_fl.learning.rl.batches import TextRows
 
 

@@ -24,8 +24,8 @@ from symphony_fl.sources.databases.grammar.requests import (
 from symphony_fl.sources.databases.grammar.subjects import Subject, is_name
 from symphony_fl.sources.databases.grammar.wording import pluralize
 from symphony_fl.sources.databases.names import quote_name
-from symphony_fl.sources.databases.schema import Column
 from symphony_fl.sources.databases.shapes import NoQuery, choose
+from symphony_fl.sources.databases.tables import Column
 
 Draw = Callable[[Subject], Pair]
 

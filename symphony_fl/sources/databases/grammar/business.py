@@ -21,8 +21,8 @@ from symphony_fl.sources.databases.grammar.requests import (
 from symphony_fl.sources.databases.grammar.subjects import ORDERED, Condition, Subject, is_name
 from symphony_fl.sources.databases.grammar.wording import MONTHS
 from symphony_fl.sources.databases.names import quote_cell, quote_name, spell_name
-from symphony_fl.sources.databases.schema import Column
 from symphony_fl.sources.databases.shapes import NoQuery, choose
+from symphony_fl.sources.databases.tables import Column
 
 _PERIODS = {"month": "%Y-%m", "year": "%Y"}
 _PRICE = re.compile(r"^(?!.*(total|extended)).*(price|cost)")

@@ -14,8 +14,9 @@ import numpy as np
 from symphony_fl.sources.databases.grammar.subjects import ORDERED, Subject, is_name
 from symphony_fl.sources.databases.grammar.wording import Wording, find_entry, join_words, pluralize
 from symphony_fl.sources.databases.names import is_label_column, quote_name
-from symphony_fl.sources.databases.schema import Column, Schema
+from symphony_fl.sources.databases.schema import Schema
 from symphony_fl.sources.databases.shapes import NoQuery, choose
+from symphony_fl.sources.databases.tables import Column
 
 Pair = tuple[str, str]
 Forms = dict[str, dict[Callable[[Subject], Pair], float]]

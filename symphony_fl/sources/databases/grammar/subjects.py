@@ -10,10 +10,11 @@ from typing import NamedTuple
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.sources.databases.grammar.wording import Wording, find_entry
 from symphony_fl.sources.databases.names import is_label_column, quote_cell, quote_name, spell_name
-from symphony_fl.sources.databases.resolver import find_column, find_paths, list_links
-from symphony_fl.sources.databases.routes import find_plausible_paths
-from symphony_fl.sources.databases.schema import Column, is_nameable
+from symphony_fl.sources.databases.resolver import find_column, find_paths
+from symphony_fl.sources.databases.routes import find_plausible_paths, list_links
+from symphony_fl.sources.databases.schema import is_nameable
 from symphony_fl.sources.databases.shapes import NoQuery, choose
+from symphony_fl.sources.databases.tables import Column
 
 ORDERED = ("number", "year", "date")
 _MODIFIERS = {  # by a condition's role: the words between the noun and the condition

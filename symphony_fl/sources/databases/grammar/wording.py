@@ -14,8 +14,9 @@ import yaml
 
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.sources.databases.names import make_plural, make_singular, spell_cell, spell_name
-from symphony_fl.sources.databases.schema import Column, Schema
+from symphony_fl.sources.databases.schema import Schema
 from symphony_fl.sources.databases.shapes import choose
+from symphony_fl.sources.databases.tables import Column
 
 NUMBERS = "zero one two three four five six seven eight nine ten".split()
 MONTHS = "january february march april may june july august september october november december".split()

@@ -8,14 +8,13 @@ from typing import Protocol
 
 import numpy as np
 
+from symphony_fl.config.rows import WRITER_KEY_VARIABLE
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.task_form import Messages
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
-from symphony_fl.learning.selfplay.chat_writer import ENDPOINT_SECONDS as ENDPOINT_SECONDS
-from symphony_fl.learning.selfplay.chat_writer import TEMPERATURE as TEMPERATURE
 from symphony_fl.learning.selfplay.chat_writer import ChatWriter
 from symphony_fl.sources.databases.generator import Draft
-from symphony_fl.sources.databases.skill import API_KEY_VARIABLE, OWN_WRITER, DatabaseSkill
+from symphony_fl.sources.databases.skill import OWN_WRITER, DatabaseSkill
 
 MAX_TOKENS = 48
 BACKWARD_PAIRS = 8  # per round
@@ -72,7 +71,7 @@ class LocalWriter:
         self, gradient: PolicyGradient, skill: DatabaseSkill, drafts: Sequence[Draft], seed: int
     ) -> list[str]:
         """Paraphrase the drafts' questions."""
-        return ChatWriter(self.name, API_KEY_VARIABLE, self.device, self.dtype).reply(
+        return ChatWriter(self.name, WRITER_KEY_VARIABLE, self.device, self.dtype).reply(
             list(map(_build_messages, drafts)), MAX_TOKENS, seed
         )
 
@@ -87,7 +86,7 @@ class EndpointWriter:
         self, gradient: PolicyGradient, skill: DatabaseSkill, drafts: Sequence[Draft], seed: int
     ) -> list[str]:
         """Paraphrase the drafts' questions at the endpoint. A failure is logged and leaves the remaining ones empty."""
-        return ChatWriter(self.address, API_KEY_VARIABLE).reply(
+        return ChatWriter(self.address, WRITER_KEY_VARIABLE).reply(
             list(map(_build_messages, drafts)), MAX_TOKENS, seed
         )
 

@@ -18,9 +18,9 @@ from symphony_fl.build.checks import check_recipe
 from symphony_fl.build.components import held_out_tasks
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.learning.skills import SkillError, get_skill, install_rows
+from symphony_fl.learning.skills.base import is_reserved
 from symphony_fl.learning.skills.datasets.loaders import SHIPPED
 from symphony_fl.learning.skills.datasets.sources import Source, describe_test_splits, parse_source
-from symphony_fl.learning.tasks.task_sampler import is_reserved
 
 
 @pytest.fixture(autouse=True)
