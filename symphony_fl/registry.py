@@ -49,7 +49,7 @@ PLAIN = ("skills", "models", "request_parsers", "sources")
 BUNDLED = {
     "models": [
         "symphony_fl.toy.plugin:register_model",
-        "symphony_fl.learning.model.smollm2:register_converted_smollm2",
+        "symphony_fl.stored.models:register_converted_smollm2",
     ],
     "sources": ["symphony_fl.sources:register_sources"],
     "skills": ["symphony_fl.toy.plugin:register_skills"],

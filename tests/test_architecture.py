@@ -46,8 +46,8 @@ def _forbid(folder: str, *packages: str) -> None:
                 assert name != package and not name.startswith(package + "."), f"{path}: imports {name}"
 
 
-ANYBODY = {"environment", "errors", "refusals", "registry", "storage"}
-"""Rooms that every room may import; they import nothing of ours but each other."""
+ANYBODY = {"environment", "errors", "refusals", "registry", "storage", "stored"}
+"""Rooms that every room may import; besides `stored`, they import nothing of ours but each other."""
 
 MAY_IMPORT = {
     "symphony_fl": {
@@ -56,6 +56,7 @@ MAY_IMPORT = {
         "refusals": set(),
         "refusal_order": set(),
         "storage": set(),
+        "stored": {"config", "identity", "learning"},
         "api": {"build", "config", "launch", "metrics", "reports"},
         "registry": set(),
         "config": set(),

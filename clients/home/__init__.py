@@ -5,5 +5,4 @@ state_file.py        the file format of the state; replicated_file.py: its two c
 founding.py          the binding to a run and recipe; homes.py: all state directories of a device
 pins.py              the device owner's requirements for a run
 inbox.py             messages that neighbours delivered directly
-legacy_state.py      conversion of the state of release 0.1
 """

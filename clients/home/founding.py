@@ -13,12 +13,12 @@ import os
 from collections.abc import Mapping
 from pathlib import Path
 
-from symphony_fl.config.legacy import compute_legacy_digest
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.received import NotPlainError, read_plain
 from symphony_fl.errors import LocalError
 from symphony_fl.storage.folders import read_file, write_atomically
 from symphony_fl.storage.versions import add_version, check_version
+from symphony_fl.stored.recipes import compute_legacy_digest
 
 FOUNDING = "founding.json"
 NOT_GREETED = "run: this agent has not joined a run with that name"

@@ -21,12 +21,11 @@ from safetensors import SafetensorError, safe_open
 from safetensors.numpy import save
 
 from clients.home.founding import HomeError
-from clients.home.legacy_state import upgrade_state
-from symphony_fl.storage.checkpoints import compute_checksum, compute_legacy_checksum, hash_array
-from symphony_fl.storage.versions import LEGACY_STATE_VERSION, STATE_VERSION
+from symphony_fl.storage.checkpoints import compute_checksum, hash_array
+from symphony_fl.storage.versions import STATE_VERSION
+from symphony_fl.stored.states import is_convertible, upgrade_state
 
 FORMAT = f"symphony-home-{STATE_VERSION}"
-LEGACY_FORMAT = f"symphony-home-{LEGACY_STATE_VERSION}"
 OLDER = ("symphony-home-1", "symphony-home-2", "symphony-home-3")  # never released; had other checksums
 
 
@@ -198,7 +197,7 @@ def _serialize(meta: Mapping[str, Any], tensors: Mapping[str, np.ndarray]) -> tu
 def _read_file(path: Path) -> tuple[dict[str, Any], dict[str, np.ndarray], str]:
     """Read and verify a file written by `_serialize`, and return (metadata, arrays, checksum).
 
-    A file of release 0.1 is upgraded in memory. Raises DamagedError if the file is missing or corrupt, and HomeError
+    An older format is upgraded in memory. Raises DamagedError if the file is missing or corrupt, and HomeError
     for another format version.
     """
     if os.path.lexists(path) and not path.is_file():
@@ -211,7 +210,7 @@ def _read_file(path: Path) -> tuple[dict[str, Any], dict[str, np.ndarray], str]:
         meta: dict[str, Any] = dict(json.loads(text))
     except (SafetensorError, KeyError, TypeError, ValueError, OSError) as error:
         raise DamagedError(f"{path}: corrupt ({error})") from None
-    if meta.get("format") == LEGACY_FORMAT and compute_legacy_checksum(text, arrays) == checksum:
+    if is_convertible(text, arrays, checksum):
         return *upgrade_state(meta, arrays), checksum
     intact = compute_checksum(text, {name: hash_array(array) for name, array in arrays.items()}) == checksum
     if meta.get("format") != FORMAT and (intact or str(meta.get("format")) in OLDER):

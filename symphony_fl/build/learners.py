@@ -37,7 +37,6 @@ from symphony_fl.config.learning import (
 )
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.resources import Resources
-from symphony_fl.config.versions import dump_stable
 from symphony_fl.exchange.flat import DIGEST_BYTES, digest
 from symphony_fl.learning.memory.memory import Memory
 from symphony_fl.learning.rl.shared_reward import SharedReward
@@ -45,6 +44,7 @@ from symphony_fl.learning.saved_adapter import adapters_in, load_adapter, read_b
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import ProposingSkill, TeachableSkill
 from symphony_fl.registry import builder
+from symphony_fl.stored.added_options import dump_stable
 
 if TYPE_CHECKING:
     from symphony_fl.learning.model.adapters import Policy

@@ -13,7 +13,6 @@ import os
 import signal
 import sys
 import threading
-import warnings
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from types import FrameType
@@ -149,7 +148,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     keep_private()
     words = sys.argv[1:] if arguments is None else list(arguments)
     try:
-        with _handle_signals(), _shorten_warnings():
+        with _handle_signals():
             status = typer.main.get_command(_app()).main(words, prog_name="symphony", standalone_mode=False)
     except (KeyboardInterrupt, click.Abort):
         _print_error("interrupted")
@@ -194,25 +193,6 @@ def _handle_signals() -> Iterator[None]:
         sys.unraisablehook = report_unraisable
         for signum in handled:
             signal.signal(signum, signal.SIG_DFL)
-
-
-@contextmanager
-def _shorten_warnings() -> Iterator[None]:
-    """Print this package's own warning categories as one line, without a source location."""
-    default = warnings.formatwarning
-
-    def format_warning(
-        message: Warning | str, category: type[Warning], filename: str, lineno: int, line: str | None = None
-    ) -> str:
-        if category.__module__.startswith("symphony_fl."):
-            return f"symphony: warning: {message}\n"
-        return default(message, category, filename, lineno, line)
-
-    warnings.formatwarning = format_warning
-    try:
-        yield
-    finally:
-        warnings.formatwarning = default
 
 
 def _stop(signum: int, frame: FrameType | None) -> None:

@@ -365,9 +365,7 @@ def _share_count(joiner: Joiner, local: Recipe) -> None:
     try:
         joiner.share_rows(count)
     except InvitationRejectedError:
-        raise EdgeError(
-            "--share-count: the run has started, or its founder has release 0.4; leave it out"
-        ) from None
+        raise EdgeError("--share-count: the run has started; leave it out") from None
 
 
 def _note_unused_rows(local: Recipe, member: int, *, has_started: bool) -> None:

@@ -10,8 +10,6 @@ trl.py               the GRPOConfig settings that a recipe can pass to TRL
 limits.py            timeouts, threads and memory; resources.py: their values on one machine
 tracking.py          options of experiment tracking; privacy.py: of differential privacy; cohorts.py: of several models
 adapter_start.py     rank, alpha and targets from a saved adapter
-versions.py          versions of the stored recipe, and options that older recipes lack
-legacy.py            translation of release 0.1's recipes; legacy_layers.py: their detection
 plugins.py           components from outside the package
 explain.py           one-line validation errors; synonyms.py: other libraries' names, for their hints
 reference.py         every key and component with its meaning, for `symphony options`; a JSON schema

@@ -15,15 +15,15 @@ from pathlib import PurePath
 from symphony_fl import registry
 from symphony_fl.config.bindings import Bindings
 from symphony_fl.config.feedback import FileOptions, RunSourceOptions
-from symphony_fl.config.legacy import LEGACY_SMOLLM2
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.rows import RowsOptions
+from symphony_fl.stored.models import CONVERTED_SMOLLM2
 
 SHIPPED_MODELS = (*registry.list_bundled("models"), "smollm2")
 REAL_CELLS = "cells=real"
 """The entry of `Allowed.sources` by which an owner consents to training on a database's real cells."""
-_SUGGESTED_MODELS = [name for name in SHIPPED_MODELS if name != LEGACY_SMOLLM2]
+_SUGGESTED_MODELS = [name for name in SHIPPED_MODELS if name != CONVERTED_SMOLLM2]
 _PATH_SYNTAX = re.compile(r"[/\\*?]|\.\.")
 
 

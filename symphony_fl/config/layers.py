@@ -37,9 +37,6 @@ class Layer(NamedTuple):
     folder: Path
     version: int | None = None  # of a stored recipe
     bundled: bool = False
-    file: Path | None = None
-    format: str = ""  # the file's `format` key
-    original: Mapping[str, Any] | None = None  # a recipe that release 0.1 stored, before translation
 
 
 def chosen(field: FieldInfo) -> Chosen | None:

@@ -35,7 +35,7 @@ from symphony_fl.config.strategy import (
     VirtualClockOptions,
 )
 from symphony_fl.config.tracking import TrackingOptions
-from symphony_fl.config.versions import ADDED, VERSION, dump_stable
+from symphony_fl.stored.added_options import ADDED, VERSION, dump_stable
 
 MAX_INVITED = 128
 
@@ -251,7 +251,7 @@ class Recipe(Options):
         return self._dump_versioned(self.select_cohort(0).model_dump())
 
     def to_portable_json(self) -> str:
-        """Return `to_json` without the added options that are unused, which an earlier release would reject."""
+        """Return `to_json` without unused added options. Signed manifests hold this form, since it stays the same."""
         if self.version == 1:
             return self.to_json()
         return self._dump_versioned(dump_stable(self.select_cohort(0)))
@@ -289,7 +289,7 @@ class Recipe(Options):
         return self.identity == stored.identity and unchanged.digest == stored.digest
 
 
-ADDED[Recipe] = {"privacy": {}, "cohorts": {}}  # here, because `versions.py` cannot import this module
+ADDED[Recipe] = {"privacy": {}, "cohorts": {}}  # here, because `added_options.py` cannot import this module
 
 
 def _dump_json(values: dict[str, Any]) -> str:

@@ -3,7 +3,7 @@
 A file may leave keys out, write a value in several ways and refer to the environment. Its author's machine resolves
 all that before the recipe travels. So a value from the network has exactly its field's type: true is not a number, 1 is
 not 1.0, "1" is not 1. Every field is there once, and text is short, printable, and contains no references.
-The exceptions are options added by a release (`versions.py`) and the prompt texts in `FREE_TEXTS`.
+The exceptions are added options (`stored/added_options.py`) and the prompt texts in `FREE_TEXTS`.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from pydantic import ValidationError
 
 from symphony_fl.config.explain import explain, shown
 from symphony_fl.config.layers import chosen, is_section
-from symphony_fl.config.legacy import is_stored_legacy, translate_stored
 from symphony_fl.config.option import Options
-from symphony_fl.config.versions import fill_added_options, read_version
+from symphony_fl.stored.added_options import fill_added_options
+from symphony_fl.stored.recipes import upgrade_recipe
 
 MAX_TEXT = 1 << 20  # characters of a whole text
 MAX_STRING = 1000  # characters of one value
@@ -68,9 +68,7 @@ def read_plain(text: str, schema: type[T]) -> T:
         raise NotPlainError("not JSON (nested too deeply)") from None
     if isinstance(values, dict) and "version" in schema.model_fields:
         try:
-            if is_stored_legacy(values):
-                values = translate_stored(values)
-            values["version"] = read_version(values)
+            values = upgrade_recipe(values)
             values.setdefault("stored_identity", "")
         except ValueError as error:
             raise NotPlainError(str(error)) from None

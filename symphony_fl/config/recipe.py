@@ -26,29 +26,17 @@ from pydantic import ValidationError
 from symphony_fl.config.adapter_start import resolve_start
 from symphony_fl.config.explain import did_you_mean, explain, idle_option
 from symphony_fl.config.layers import Layer, ValueTypeError, merged, typed
-from symphony_fl.config.legacy import is_stored_legacy, translate_stored
-from symphony_fl.config.legacy_layers import translate_layers
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.paths import resolve_row_paths
 from symphony_fl.config.plugins import PluginError, activate, needed, resolve
 from symphony_fl.config.received import NotPlainError, check_text, plugins_of, read_plain
-from symphony_fl.config.versions import VERSION, fill_added_options, read_version
 from symphony_fl.errors import PublicError
 from symphony_fl.storage.adapter_files import AdapterFileError
 from symphony_fl.storage.cohort import read_cohort
+from symphony_fl.stored.added_options import VERSION, fill_added_options
+from symphony_fl.stored.recipes import is_stored_recipe, upgrade_recipe
 
 RECIPES_FOLDER = Path(__file__).resolve().parents[2] / "recipes"
-# Every stored recipe has these keys. They tell one of version 1 from a recipe that a user wrote in JSON.
-_STORED_KEYS = {
-    "name",
-    "description",
-    "plugins",
-    "agents_per_node",
-    "adversary",
-    "clock",
-    "tracking",
-    "limits",
-}
 _LEADING_ZERO = re.compile(r"[+-]?0[0-9_]+")
 _LOADER = getattr(
     yaml, "CSafeLoader", yaml.SafeLoader
@@ -97,12 +85,8 @@ def _resolve(
     files: list[Layer], name_or_path: str, overrides: Iterable[str], common: Iterable[str]
 ) -> Recipe:
     """Apply the overrides to the layers of a recipe's files."""
-    user_layers = [*files, Layer(_parse_overrides(overrides), Path.cwd())]
     shared = Layer(_parse_overrides(common), Path.cwd())
-    try:
-        layers = translate_layers([*user_layers, shared], name_or_path)
-    except (ValueError, yaml.YAMLError) as error:
-        raise LocalRecipeError(f"recipe {name_or_path!r}: {_format_error(error)}") from None
+    layers = [*files, Layer(_parse_overrides(overrides), Path.cwd()), shared]
     try:
         plugins = _activate_plugins(layers)
     except PluginError as error:
@@ -209,16 +193,13 @@ def _load_layers(name_or_path: str, seen: tuple[Path, ...]) -> list[Layer]:
     values.setdefault("name", path.stem)
     resolve_row_paths(values, path.parent)
     below = [] if parent is None else _load_layers(str(parent), (*seen, path))
-    return [
-        *below,
-        Layer(values, path.parent, bundled=path.parent == RECIPES_FOLDER, file=path),
-    ]
+    return [*below, Layer(values, path.parent, bundled=path.parent == RECIPES_FOLDER)]
 
 
 def _read_stored(path: Path) -> Layer | None:
     """Return a run's `recipe.json` as a layer, without resolving `${...}`; None for any other file.
 
-    One of release 0.1 is translated. Raises LocalRecipeError for a version that this release cannot read.
+    Raises LocalRecipeError for a version that this release cannot read.
     """
     if path.suffix != ".json":
         return None
@@ -228,16 +209,14 @@ def _read_stored(path: Path) -> Layer | None:
         return None  # `_read_file` reports the error
     if not isinstance(values, dict) or "extends" in values:
         return None
-    original = values if is_stored_legacy(values) else None
-    if not original and "version" not in values and not values.keys() >= _STORED_KEYS:
+    if not is_stored_recipe(values):
         return None
     try:
-        values = translate_stored(original) if original else values
-        version = read_version(values)
+        values = upgrade_recipe(values)
     except ValueError as error:
         raise LocalRecipeError(f"recipe {str(path)!r}: {error}") from None
-    values.pop("version", None)
-    return Layer(values, path.parent, version, original=original)
+    version = values.pop("version")
+    return Layer(values, path.parent, version)
 
 
 def _read_file(path: Path) -> dict[str, Any]:

@@ -149,10 +149,6 @@ def json_schema(schema: type[Options]) -> dict[str, Any]:
     document["title"] = "Symphony-FL recipe"
     document["properties"] = {
         "extends": {"type": "string", "description": "name or file of the recipe to inherit from"},
-        "format": {
-            "enum": [0.1, 0.2, "0.1", "0.2"],
-            "description": "the release whose recipe format the file uses",
-        },
         **document["properties"],
     }
     return document

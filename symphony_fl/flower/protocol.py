@@ -101,7 +101,7 @@ def encode_record(value: tuple[Any, ...]) -> ArrayRecord:
 
 
 def encode_reports(reports: Reports) -> ArrayRecord:
-    """Serialize the shared metric's window for a bootstrap. It is a separate array, which older clients ignore."""
+    """Serialize the shared metric's window for a bootstrap."""
     return ArrayRecord({"reports": encode_record(reports)["data"]} if reports else {})
 
 

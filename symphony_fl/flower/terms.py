@@ -75,7 +75,7 @@ class RunTerms(BaseModel):
     sampling: Sampling = Sampling()
 
     def encode(self) -> str:
-        """Serialize the terms as text. With the default sampling, that is the format of release 0.3."""
+        """Serialize the terms as text. It identifies a stored run, and omits the default sampling."""
         fields = self.model_dump(exclude={"sampling"} if self.sampling == Sampling() else None)
         return base64.b64encode(bytes([VERSION]) + msgpack.packb(fields)).decode()
 

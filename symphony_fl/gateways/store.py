@@ -14,6 +14,7 @@ from sqlalchemy.engine import Connection, Engine
 from symphony_fl.gateways.migrations.upgrade import upgrade_database
 from symphony_fl.requests.request import Chat, Request
 from symphony_fl.storage.private import EdgeError
+from symphony_fl.stored.requests import upgrade_chat
 
 MOST_LISTED = 100
 MOST_KEPT = 10_000  # approximate limit of stored requests per author
@@ -254,7 +255,7 @@ def _to_entry(row: Any) -> Entry:
     """Parse a row of the request table."""
     request = json.loads(row.request)
     request["constraints"] = tuple(request["constraints"])
-    request["chat"] = request.get("chat") and Chat.from_dict(request["chat"])
+    request["chat"] = request.get("chat") and Chat.from_dict(upgrade_chat(request["chat"]))
     replies = tuple(json.loads(row.said))
     return Entry(
         row.id, row.author, row.state, row.created, Request(**request), replies, json.loads(row.outcome)

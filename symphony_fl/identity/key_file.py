@@ -39,7 +39,8 @@ from symphony_fl.identity.rotation import (
 )
 from symphony_fl.refusals import Refusal
 from symphony_fl.storage.folders import read_file, secret_file, write_atomically
-from symphony_fl.storage.versions import LEGACY_STATE_VERSION, add_version, check_version, read_state_version
+from symphony_fl.storage.versions import add_version, check_version, read_state_version
+from symphony_fl.stored.states import CONVERTIBLE_VERSION
 
 KEY_FILE = "key"
 RECORD_FILE = "identity.json"
@@ -118,7 +119,7 @@ def open_key_file(path: Path, *, accept: bool = False) -> KeyFile:
     data = secret_file(path, None, _build_permission_error)
     key_file = _parse_key_file(path, data)
     if not record.did and not data.startswith(MAGIC) and _has_only_legacy_state(folder):
-        # Release 0.1 wrote no record. Write it before converting the key, so that a kill in between is harmless.
+        # Write the record before converting the key, so that a kill in between is harmless.
         adopted = replace(record, did=key_file.did)
         _write_record(folder, record, adopted)
         record = adopted
@@ -240,9 +241,9 @@ def _has_state(folder: Path) -> bool:
 
 
 def _has_only_legacy_state(folder: Path) -> bool:
-    """Return whether the folder has readable state files, and release 0.1 wrote all of them."""
+    """Return whether the folder has readable state files, all in the format that had no identity record."""
     versions = {read_state_version(file) for pattern in STATE for file in folder.glob(pattern)}
-    return versions - {0} == {LEGACY_STATE_VERSION}
+    return versions - {0} == {CONVERTIBLE_VERSION}
 
 
 def _build_permission_error(reason: str) -> KeyFileError:

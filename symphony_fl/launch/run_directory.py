@@ -18,7 +18,6 @@ from typing import Any
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, check_run_folder, load_recipe
 from symphony_fl.config.resources import RESOURCES_FILE
-from symphony_fl.config.versions import VERSION
 from symphony_fl.environment import APP_FOLDER
 from symphony_fl.launch.autonomous_state import STOP_FILE, read_autonomous_state
 from symphony_fl.launch.local_superlink import LaunchError
@@ -36,6 +35,7 @@ from symphony_fl.storage.folders import (
 )
 from symphony_fl.storage.outputs import check_run_files
 from symphony_fl.storage.versions import check_run_versions
+from symphony_fl.stored.added_options import VERSION
 from symphony_fl.tracking.destination import check_experiment, resolve_destination, save_environment
 from symphony_fl.tracking.spool import ENTRIES, PARENT
 

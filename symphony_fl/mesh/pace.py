@@ -1,7 +1,7 @@
 """A member's measured speed, from which its waits and its share of a round's work follow.
 
 Every update has a signed stamp: the milliseconds that a full round takes its author, or the reason why the author did
-not train. Updates of release 0.3 have the stamp 0. Waits depend only on a member's own measurements.
+not train. The stamp 0 gives neither. Waits depend only on a member's own measurements.
 """
 
 from __future__ import annotations

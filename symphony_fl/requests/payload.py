@@ -4,11 +4,10 @@
     answer   = [1, text, confidence]
     reply    = [1, [[text, tokens, truncated], ...], confidence, prompt tokens, source]
 
-With tools, a question ends with a seventh field, "tools", so that agents of release 0.4 reject it instead of answering
-without them. Its reply ends with two more: `[[[[name, arguments], ...], invalid call], ...]` and a problem.
+With tools, a reply ends with two more fields: `[[[[name, arguments], ...], invalid call], ...]` and a problem.
 
-An agent sends the longer `reply` only to a chat request, with a source or with a replaced answer, so agents of
-release 0.2 can read the rest. A text without tokens, after a prompt with tokens, is a replaced answer.
+An agent sends the longer `reply` only to a chat request, with a source or with a replaced answer. A text without
+tokens, after a prompt with tokens, is a replaced answer.
 The encoding is canonical msgpack, inside the signed award and answer of
 `society/beacons/contract.py`. No prompt is sent: the answering agent builds it with its own code, so
 untrusted text appears only in the question's slot.
@@ -19,7 +18,7 @@ from __future__ import annotations
 import json
 import logging
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from symphony_fl import refusals
@@ -41,7 +40,6 @@ logger = logging.getLogger(__name__)
 MAX_SOURCE = 300  # characters of a document's name
 MAX_PROBLEM = 300  # characters of the reason for a rejection
 _VERSION = 1
-_WITH_TOOLS = "tools"
 
 
 @dataclass(frozen=True)
@@ -71,9 +69,7 @@ class Question:
 
     def to_bytes(self) -> bytes:
         """Serialize the question for `read_question`."""
-        chat = [] if self.chat is None else [json.dumps(self.chat.to_dict(), ensure_ascii=False)]
-        if self.tools is not None:
-            chat.append(_WITH_TOOLS)
+        chat = [] if self.chat is None else [json.dumps(asdict(self.chat), ensure_ascii=False)]
         return pack([_VERSION, self.skill, self.question, list(self.constraints), self.document, *chat])
 
 
@@ -118,7 +114,7 @@ def read_question(data: bytes) -> Question:
         WrongVersion or Malformed.
     """
     fields = unpack(data, "question", _VERSION)
-    if len(fields) not in (5, 6, 7) or not isinstance(fields[3], list):
+    if len(fields) not in (5, 6) or not isinstance(fields[3], list):
         raise refusals.Malformed("question: must have five fields, and may have chat options")
     _, skill, question, constraints, document, *options = fields
     texts = [
@@ -135,10 +131,7 @@ def read_question(data: bytes) -> Question:
         chat = Chat.from_dict(json.loads(options[0])) if options else None
     except (TypeError, ValueError, RecursionError) as error:
         raise refusals.Malformed(f"question: {error}") from None
-    asked = Question(skill, question, tuple(constraints), document, chat)
-    if options[1:] != ([] if asked.tools is None else [_WITH_TOOLS]):
-        raise refusals.Malformed("question: must have a seventh field if it has tools, and only then")
-    return asked
+    return Question(skill, question, tuple(constraints), document, chat)
 
 
 def read_reply(data: bytes) -> Reply:

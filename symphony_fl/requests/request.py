@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass, fields
+from dataclasses import dataclass, fields
 from typing import Any
 
 from symphony_fl.requests.tool_use import ToolUse
@@ -87,7 +87,6 @@ class Chat:
     def from_dict(cls, values: Any) -> Chat:
         """Rebuild the options from untrusted JSON or MessagePack values. Raises RequestError."""
         try:
-            values = {"constrain": True, "tools": None, **values}  # release 0.3.0 sends neither
             history = tuple((role, text) for role, text in values["history"])
             options = {field.name: values[field.name] for field in fields(cls)}
             options |= {"history": history, "stop": tuple(values["stop"])}
@@ -96,13 +95,6 @@ class Chat:
         except (TypeError, ValueError, KeyError):
             raise RequestError("chat: an option is missing or malformed") from None
         return cls(**options)
-
-    def to_dict(self) -> dict[str, Any]:
-        """Return the values for `from_dict`. Without tools, they are those of release 0.4."""
-        values = asdict(self)
-        if self.tools is None:
-            del values["tools"]
-        return values
 
 
 def _is_text(value: object, shortest: int, longest: int) -> bool:

@@ -13,6 +13,7 @@ import numpy as np
 from safetensors import SafetensorError, safe_open
 
 from symphony_fl.storage.folders import FolderError
+from symphony_fl.stored.states import is_convertible
 
 
 def hash_array(array: np.ndarray) -> bytes:
@@ -27,15 +28,6 @@ def compute_checksum(text: str, digests: Mapping[str, bytes]) -> str:
     hasher = hashlib.sha256(text.encode())
     for name in sorted(digests):
         hasher.update(name.encode() + b"\0" + digests[name])
-    return hasher.hexdigest()
-
-
-def compute_legacy_checksum(text: str, arrays: Mapping[str, np.ndarray]) -> str:
-    """Return the checksum that release 0.1 stored with a state."""
-    hasher = hashlib.sha256(text.encode())
-    for name, array in sorted(arrays.items()):
-        hasher.update(f"{name} {array.dtype} {array.shape}".encode())
-        hasher.update(array.tobytes())
     return hasher.hexdigest()
 
 
@@ -59,8 +51,6 @@ def read_commit(home: Path) -> tuple[np.ndarray, dict[str, Any]]:
             checksum = file.metadata()["sha256"]
             arrays = {name: file.get_tensor(name) for name in file.keys()}
             digests = {name: hash_array(array) for name, array in arrays.items()}
-            if checksum == compute_checksum(text, digests) or checksum == compute_legacy_checksum(
-                text, arrays
-            ):
+            if checksum == compute_checksum(text, digests) or is_convertible(text, arrays, checksum):
                 return arrays["adapter"], json.loads(text)
     raise FolderError(f"{home}: holds no intact agent state; for a run on devices, export with --device")

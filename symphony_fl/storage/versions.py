@@ -34,7 +34,6 @@ VERSIONS = {
     "base_model.json": 1,
 }
 STATE_VERSION = 8
-LEGACY_STATE_VERSION = 4  # written by release 0.1
 # The first key of a state file's metadata, which is JSON within the JSON header.
 _STATE_FORMAT = re.compile(rb'\\"format\\": \\"symphony-home-(\d{1,9})\\"')
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from symphony_fl.config.explain import did_you_mean
 from symphony_fl.config.recipe import RecipeError
-from symphony_fl.config.versions import ADDED
+from symphony_fl.stored.added_options import ADDED
 from symphony_fl.tracking.mlflow_runs import StoredRun, find_runs
 from symphony_fl.tracking.tracker import BESIDE, RESULTS, ROW_PARAMS
 

@@ -15,8 +15,8 @@ from clients.home.home import Home
 from clients.service.service import Service
 from symphony_fl.config.option import Options, get_options
 from symphony_fl.config.recipe import RecipeError, check_run_folder, load_recipe, recipe_from_json
-from symphony_fl.config.versions import VERSION, get_added_options
 from symphony_fl.metrics.history import History
+from symphony_fl.stored.added_options import VERSION, get_added_options
 
 STORED = Path(__file__).parent / "stored"
 RELEASED = json.loads((STORED / "options_v1.json").read_text())
@@ -52,7 +52,7 @@ def test_every_new_option_has_a_value_for_stored_recipes() -> None:
     for section in sections:
         assert sorted(get_options(section)) == sorted(
             [*first[section.__name__].split(), *get_added_options(section)]
-        ), f"{section.__name__}: list new options in ADDED of config/versions.py, and remove none"
+        ), f"{section.__name__}: list new options in ADDED of stored/added_options.py, and remove none"
 
 
 @pytest.mark.parametrize("digest", RELEASED["recipes"])

@@ -82,6 +82,6 @@ def test_defaults_match_the_recipe_defaults(name, robust, tmp_path):
         return repr(value)
 
     path = tmp_path / "recipe.yaml"
-    path.write_text(f"format: 0.2\nagents: 4\nexchange: {{rule: {name}, robust: {robust}}}\n")
+    path.write_text(f"agents: 4\nexchange: {{rule: {name}, robust: {robust}}}\n")
     expected = recipe_rule(load_recipe(str(path)), size=6, agent=0)
     assert list_settings(build_rule(name, 6, agents=4, robust=robust)) == list_settings(expected)

@@ -31,9 +31,9 @@ from scripts.scorecard.runs import (
 )
 from symphony_fl.build.components import held_out_tasks
 from symphony_fl.config.options import Recipe
-from symphony_fl.config.versions import fill_added_options
 from symphony_fl.examples import DATA
 from symphony_fl.metrics.history import History
+from symphony_fl.stored.added_options import fill_added_options
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 RECORDS = read_records(ROOT / "docs")

@@ -2,7 +2,7 @@
 
 import io
 import json
-from dataclasses import asdict, replace
+from dataclasses import replace
 
 import mlflow
 import pytest
@@ -22,7 +22,6 @@ from symphony_fl.learning.skills.answers import extract_answer, extract_number, 
 from symphony_fl.learning.skills.text import without_thoughts
 from symphony_fl.requests.aggregation import Completion
 from symphony_fl.requests.payload import Question, Reply, read_reply
-from symphony_fl.requests.request import Chat
 from symphony_fl.serving.answer_reader import AnswerReader
 from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.storage.folders import home_folder
@@ -129,9 +128,6 @@ def test_the_wire_format_is_the_released_one():
     payload = reply.to_bytes(Question("intents", QUESTION))
     assert payload == pack([1, [["no", 0, False]], 0.5, 9, ""]) and read_reply(payload) == reply
     assert not read_reply(pack([1, "no", 0.5])).completions[0].replaced
-    assert (
-        Chat.from_dict({key: value for key, value in asdict(Chat()).items() if key != "constrain"}) == Chat()
-    )
 
 
 def test_the_best_of_many_labels_equals_brute_force(trained_run):

@@ -125,11 +125,8 @@ def hash_inventory(blobs: Iterable[BlobId]) -> bytes:
 
 
 def seal_packet(key: bytes, run: bytes, packet: Packet) -> bytes:
-    """Serialize and sign a packet with the private `key`, for the run with digest `run`.
-
-    Without membership records it has only the fields of release 0.2, whose devices reject others.
-    """
-    return seal_signed("packet", key, run, packet[:-2] if packet[-2:] == (b"", ()) else packet)
+    """Serialize and sign a packet with the private `key`, for the run with digest `run`."""
+    return seal_signed("packet", key, run, packet)
 
 
 def open_packet(data: bytes, run: bytes) -> tuple[str, Packet]:
@@ -139,7 +136,7 @@ def open_packet(data: bytes, run: bytes) -> tuple[str, Packet]:
 
 def seal_status(key: bytes, run: bytes, status: Status) -> bytes:
     """Serialize and sign a heartbeat with the private `key`, for the run with digest `run`."""
-    return seal_signed("status", key, run, status if status.cohort else status[:-1])  # 0.3 lacks the field
+    return seal_signed("status", key, run, status)
 
 
 def open_status(data: bytes, run: bytes) -> tuple[str, Status]:

@@ -479,8 +479,7 @@ def _attend_in_blocks(
     """Return the fused attention [B, H, n, D] under a causal bias [B, 1, n, L]."""
     new = queries.shape[2]
     compute = attend if llama.autocast else partial(scaled_dot_product_attention, enable_gqa=True)
-    # Short blocks skip more masked keys. Fully adapted models keep the rounding of released warm starts.
-    block = SHORT_BLOCK if llama.count_frozen_layers() and not llama.autocast else QUERY_BLOCK
+    block = QUERY_BLOCK if llama.autocast else SHORT_BLOCK  # short blocks skip more masked keys
     if new <= block:
         return compute(queries, keys, values, bias)
     blocks = []

@@ -8,10 +8,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from symphony_fl.learning.model.model_cache import models_folder
 from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.model.modules.hub import NotDownloaded, hub_folder
-from symphony_fl.registry import ModelSpec, register
 
 REPOSITORY = "HuggingFaceTB/SmolLM2-135M-Instruct"
 REVISION = "12fd25f77366fa6b3b4b768ec3050bf629380bac"
@@ -44,19 +42,3 @@ def smollm2_folder() -> Path:
         return hub_folder(REPOSITORY, REVISION, FILES)
     except NotDownloaded as error:
         raise ModelError(f"model.name = 'smollm2': {error}") from error
-
-
-def locate_converted_smollm2() -> Path:
-    """Return the weights that release 0.1 converted from a 4-bit GGUF file. Its runs cannot use the hub's."""
-    folders = [folder for folder in models_folder().glob("smollm2-*") if folder.is_dir()]
-    if len(folders) != 1:
-        raise ModelError(
-            f"expected one folder smollm2-* of release 0.1 in {models_folder()}, found {len(folders)}; "
-            "copy it from the machine that trained the run"
-        )
-    return folders[0]
-
-
-def register_converted_smollm2() -> None:
-    """Register the base model of release 0.1's `smollm2` runs."""
-    register("models", ModelSpec(locate_converted_smollm2, parameters=134_515_008), name="smollm2-gguf")

@@ -6,7 +6,7 @@ it, so stored runs, state directories and pins stay valid. tests/config/test_ver
 
 Version 1 has no `version` key, and all of its settings identify the run. Since version 2, only the settings in
 `Recipe.identity` do. Increase `VERSION` when stored values change their meaning, not for a new option.
-Recipes of release 0.1 precede version 1; `legacy.py` translates them.
+Recipes of release 0.1 precede version 1; `recipes.py` translates them.
 """
 
 from __future__ import annotations

@@ -5,6 +5,8 @@ The conversion happens in memory. The original files remain until the next commi
 
 from __future__ import annotations
 
+import hashlib
+import json
 from collections.abc import Mapping
 from typing import Any
 
@@ -12,7 +14,19 @@ import numpy as np
 
 from symphony_fl.identity.replay_window import ReplayWindow
 
+CONVERTIBLE_VERSION = 4
 _OPEN = "rule/pool/open_sizes"
+
+
+def is_convertible(text: str, arrays: Mapping[str, np.ndarray], checksum: str) -> bool:
+    """Return whether a state file's metadata and arrays are an intact state of release 0.1."""
+    if dict(json.loads(text)).get("format") != f"symphony-home-{CONVERTIBLE_VERSION}":
+        return False
+    hasher = hashlib.sha256(text.encode())
+    for name, array in sorted(arrays.items()):
+        hasher.update(f"{name} {array.dtype} {array.shape}".encode())
+        hasher.update(array.tobytes())
+    return hasher.hexdigest() == checksum
 
 
 def upgrade_state(

@@ -1,6 +1,7 @@
-"""Translation of release 0.1's recipes, whose sections listed the options of all components side by side.
+"""Stored recipes of any version, as today's values.
 
-`legacy.json` holds that release's defaults and bundled recipes. Settings are flat here: `{"exchange.eta": 1.5}`.
+Release 0.1 listed the options of all components side by side. `recipes.json` holds its keys with their defaults.
+Its settings are flat here: `{"exchange.eta": 1.5}`.
 """
 
 from __future__ import annotations
@@ -12,17 +13,16 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-import yaml
-from pydantic import ConfigDict, TypeAdapter, ValidationError
+from pydantic import ValidationError
 
 from symphony_fl.config.explain import explain
 from symphony_fl.config.layers import WANTED, ValueTypeError, chosen, is_section
 from symphony_fl.config.option import Options, get_options
 from symphony_fl.config.options import Recipe
-from symphony_fl.config.versions import fill_added_options
+from symphony_fl.stored.added_options import fill_added_options, read_version
+from symphony_fl.stored.models import CONVERTED_SMOLLM2
 
 Settings = dict[str, Any]
-LEGACY_SMOLLM2 = "smollm2-gguf"
 
 
 def _move_keys(source: str, target: str, names: str) -> dict[str, str]:
@@ -30,7 +30,7 @@ def _move_keys(source: str, target: str, names: str) -> dict[str, str]:
     return {f"{source}.{name}": f"{target}.{name}" for name in names.split()}
 
 
-RENAMED = {
+_RENAMED = {
     **_move_keys(
         "exchange",
         "exchange.rule",
@@ -60,27 +60,37 @@ RENAMED = {
     "selfplay.enabled": "selfplay",
     "selfplay.proposer": "selfplay",
 }
-_NUMBER_LISTS = {
-    "topology.edges": list[list[int]],
-    "adversary.agents": list[int],
-    "clock.availability": list[float],
+# Every stored recipe has these keys. They tell one of version 1 from a recipe that a user wrote in JSON.
+_STORED_KEYS = {
+    "name",
+    "description",
+    "plugins",
+    "agents_per_node",
+    "adversary",
+    "clock",
+    "tracking",
+    "limits",
 }
 
 
-@cache
-def read_release() -> dict[str, dict[str, Any]]:
-    """Return the `defaults` and `recipes` of release 0.1. Callers must not change them."""
-    release: dict[str, dict[str, Any]] = json.loads(Path(__file__).with_suffix(".json").read_bytes())
-    return release
+def is_stored_recipe(values: Mapping[str, Any]) -> bool:
+    """Return whether a run has stored these values, instead of a user."""
+    return "version" in values or values.keys() >= _STORED_KEYS or _is_flat(values)
+
+
+def upgrade_recipe(values: dict[str, Any]) -> dict[str, Any]:
+    """Return a stored recipe in today's sections, with its `version`. Raises ValueError if it cannot be read."""
+    values = _translate_stored(values) if _is_flat(values) else values
+    return values | {"version": read_version(values)}
 
 
 @cache
-def get_defaults() -> Settings:
+def _get_defaults() -> Settings:
     """Return every key of release 0.1 with its default."""
-    return flatten_sections(read_release()["defaults"])
+    return _flatten_sections(json.loads(Path(__file__).with_suffix(".json").read_bytes()))
 
 
-def flatten_sections(values: Mapping[str, Any]) -> Settings:
+def _flatten_sections(values: Mapping[str, Any]) -> Settings:
     """Turn `{"a": {"b": 1}}` into `{"a.b": 1}`. Deeper mappings, which 0.1 did not have, remain values."""
     settings: Settings = {}
     for name, value in values.items():
@@ -91,12 +101,12 @@ def flatten_sections(values: Mapping[str, Any]) -> Settings:
     return settings
 
 
-def is_stored_legacy(values: object) -> bool:
+def _is_flat(values: object) -> bool:
     """Return whether `values` is a complete recipe as release 0.1 stored it."""
     return (
         isinstance(values, dict)
         and "async_gossip" in values
-        and flatten_sections(values).keys() == get_defaults().keys()
+        and _flatten_sections(values).keys() == _get_defaults().keys()
     )
 
 
@@ -106,29 +116,32 @@ def compute_legacy_digest(text: str) -> str:
         values = json.loads(text)
     except (ValueError, RecursionError):
         return ""
-    if not is_stored_legacy(values):
+    if not _is_flat(values):
         return ""
     return hashlib.sha256(json.dumps(values, sort_keys=True, separators=(",", ":")).encode()).hexdigest()[:16]
 
 
-def translate_stored(values: Mapping[str, Any]) -> dict[str, Any]:
+def _translate_stored(values: Mapping[str, Any]) -> dict[str, Any]:
     """Return the current recipe values for a `recipe.json` of release 0.1. Raises ValueError for an invalid value.
 
     The old digest becomes `stored_identity`, so the run's signed updates stay valid.
     """
-    settings = flatten_sections(values)
+    settings = _flatten_sections(values)
     if settings["model.name"] == "smollm2":  # the adapters were trained on other weights than today's
-        settings["model.name"] = LEGACY_SMOLLM2
-    return translate_settings(settings) | {
+        settings["model.name"] = CONVERTED_SMOLLM2
+    for key, default in _get_defaults().items():
+        kind = type(default)
+        if type(settings[key]) is not kind and (kind, type(settings[key])) != (float, int):
+            raise ValueTypeError(key, settings[key], WANTED.get(kind, "a list"))
+    return _translate_settings(settings) | {
         "version": 2,
         "stored_identity": compute_legacy_digest(json.dumps(values)),
     }
 
 
-def translate_settings(settings: Settings) -> dict[str, Any]:
-    """Return the complete, nested current recipe for flat 0.1 `settings`. Raises ValueError for an invalid value."""
-    old = get_defaults() | {key: convert_value(key, value) for key, value in settings.items()}
-    new = {RENAMED.get(key, key).removesuffix(".name"): value for key, value in old.items()}
+def _translate_settings(old: Settings) -> dict[str, Any]:
+    """Return the complete, nested current recipe for all flat settings of 0.1. Raises ValueError."""
+    new = {_RENAMED.get(key, key).removesuffix(".name"): value for key, value in old.items()}
     new |= {
         "model.name": old["model.name"],
         "memory": "episodic" if old["memory.capacity"] else "none",
@@ -150,26 +163,6 @@ def translate_settings(settings: Settings) -> dict[str, Any]:
         return Recipe.model_validate(values).model_dump()
     except ValidationError as error:
         raise ValueError(explain(error, Recipe, values)) from None
-
-
-def convert_value(key: str, value: Any) -> Any:
-    """Convert a value to its dotted key's type as leniently as release 0.1 did. Raises ValueTypeError."""
-    kind: Any = type(get_defaults()[key])
-    if key == "reward.shared" and value is False:  # YAML's reading of `off`
-        return "off"
-    try:
-        if kind is not list:
-            return value if type(value) is kind else _build_adapter(kind).validate_python(value)
-        items = yaml.load(value, yaml.BaseLoader) if isinstance(value, str) else value
-        return _build_adapter(_NUMBER_LISTS.get(key, list[str])).validate_python(items)
-    except (ValidationError, yaml.YAMLError, RecursionError):
-        raise ValueTypeError(key, value, WANTED.get(kind, "a list, such as [a,b]")) from None
-
-
-@cache
-def _build_adapter(kind: Any) -> TypeAdapter[Any]:
-    """Return a cached pydantic validator of the type `kind` that also accepts numbers as strings."""
-    return TypeAdapter(kind, config=ConfigDict(coerce_numbers_to_str=True))
 
 
 def _drop_ineffective_settings(new: Settings) -> None:
