@@ -8,12 +8,12 @@ from logging import INFO, WARNING
 from flwr.common import log
 
 from symphony_fl.errors import printable
-from symphony_fl.learning.environments.episode import ENDINGS, FAILURES
 from symphony_fl.metrics.history import History
 from symphony_fl.metrics.validation import PREFIX, read_validation
 from symphony_fl.storage.completions import Completion, read_completions
 from symphony_fl.storage.folders import home_folder
 from symphony_fl.storage.transcripts import parse_transcript
+from symphony_fl.tools.episode import ENDINGS, FAILURES
 from symphony_fl.tracking.tracker import Tracker
 
 ACCURACY_DROP = 0.05  # below the best so far; causes a warning

@@ -19,6 +19,7 @@ experiment/  the paper's section 6           benchmarks/  component benchmarks
 data/        readers and partitions          training/    from a dataset to a recipe
 cli/         the `symphony` command          flower/      gossip for other Flower apps
 sources/     rows, documents, databases      stored/      data of earlier releases
+tools/       a user's tools and episodes
 toy/         the bundled plug-in             examples/    data for the documentation's examples
 
 The nodes' side is in `clients/`, the server's in `strategies/`; nothing here imports either.

@@ -63,11 +63,12 @@ MAY_IMPORT = {
         "data": set(),
         "flower": {"config", "exchange", "identity", "mesh", "tracking"},
         "mesh": {"exchange", "identity", "refusal_order"},
-        "training": {"api", "build", "config", "data", "launch", "learning"},
-        "sources": {"build", "config", "data", "learning", "training"},
+        "training": {"api", "build", "config", "data", "launch", "learning", "tools"},
+        "sources": {"build", "config", "data", "learning", "tools", "training"},
+        "tools": {"data", "learning"},
         "identity": set(),
         "exchange": {"identity"},
-        "learning": {"data", "exchange", "identity"},
+        "learning": {"data", "exchange", "identity", "tools"},
         "metrics": {"learning"},
         "simulation": {"config", "metrics"},
         "build": {"config", "data", "exchange", "learning", "simulation"},
@@ -83,6 +84,7 @@ MAY_IMPORT = {
             "metrics",
             "requests",
             "society",
+            "tools",
         },
         "gateways": {"data", "identity", "learning", "requests", "serving", "society"},
         "tracking": {"config", "data"},
@@ -128,6 +130,7 @@ MAY_IMPORT = {
             "serving",
             "simulation",
             "society",
+            "tools",
             "toy",
             "tracking",
             "training",
@@ -170,7 +173,9 @@ PERIPHERY = (
     "serving.device_network",
     "serving.lessons",
     "serving.local_network",
-    "serving.tool_calling",
+    "serving.tools.answers",
+    "serving.tools.prompts",
+    "serving.tools.turns",
     "clients.agents.agent_ledger",
     "clients.agents.answering",
     "clients.transport.feedback_link",
@@ -201,7 +206,7 @@ CORE_TO_PERIPHERY = {
         "learning.prompts.guidance",
         "requests.payload",
         "requests.request",
-        "serving.tool_calling.answers",
+        "serving.tools.answers",
         "society.calibration",
     },
     "clients.agents.agent": {"build.feedback", "clients.agents.agent_ledger"},
@@ -411,6 +416,13 @@ def test_importing_the_server_loads_no_torch() -> None:
     code = f"import sys, {names}; print(sorted({{'torch', 'transformers'}} & set(sys.modules)))"
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
     assert done.stdout.strip() == "[]"
+
+
+def test_importing_the_tools_loads_no_torch() -> None:
+    names = ", ".join(_modules("symphony_fl/tools").keys() - {"symphony_fl.tools.formats"})
+    code = f"import sys, {names}; print('torch' in sys.modules)"
+    done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
+    assert done.stdout.strip() == "False"
 
 
 def test_importing_the_skills_loads_nothing_heavy() -> None:

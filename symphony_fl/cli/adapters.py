@@ -19,9 +19,9 @@ from symphony_fl.data.errors import RowError
 from symphony_fl.errors import printable
 
 if TYPE_CHECKING:
-    from symphony_fl.learning.prompts.short_calls import Call
     from symphony_fl.serving.evaluation import Answered
     from symphony_fl.serving.finished_run import FinishedRun, RunAgent
+    from symphony_fl.tools.short_calls import Call
 
 PROGRESS_SECONDS = 5.0
 PIPED_PROGRESS_SECONDS = 30.0
@@ -119,7 +119,7 @@ class _Console:
 
     def approve(self, call: Call) -> bool:
         """Show a call and ask whether it shall run. Any other text than an answer declines, and is the next request."""
-        from symphony_fl.learning.prompts.short_calls import format_call
+        from symphony_fl.tools.short_calls import format_call
 
         if call["name"] in self._trusted:
             return True

@@ -2,7 +2,7 @@
 
 The format is that of Hermes and Qwen: signatures in the system message, and one JSON object per call between
 ``<tool_call>`` tags. As plain text it works with every chat template. `tasks.tool_format=native` converts it for a
-model that has a format of its own (`learning/prompts/tool_formats.py`).
+model that has a format of its own (`tools/formats.py`).
 """
 
 from __future__ import annotations

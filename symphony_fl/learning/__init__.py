@@ -2,7 +2,6 @@
 
 skills/      task types and their verifiers (no torch)
 executors/   sandboxed execution of SQL queries and Python functions (no torch)
-environments/  episodes with a user's tools (no torch)
 tasks/       the selection of training tasks (no torch)
 memory/      past attempts and their rewards, in SQLite (no torch)
 model/       the base model and its adapter

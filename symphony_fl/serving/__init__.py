@@ -14,14 +14,13 @@ run_list.py       summaries of all runs
 export.py         an agent's adapter as a folder for others; merge.py: within its model; modelfile.py: for Ollama
 exported.py       the settings with which `load` opens an export on a database
 portable.py       configuration and tokenizer files that Transformers 4 and converters also read
-ollama_route.py   the way into Ollama: directly, or through GGUF; ollama_tools.py: tools in its template
-tool_export.py    the servers under which an export calls tools
+ollama_route.py   the way into Ollama: directly, or through GGUF
 panel.py          agents compare answers that no program can check
 lessons.py        feedback records from others' answers to its own requests
 card_code.py      the model card's code, which reproduces the run's answers
 replies.py        prompts for users' inputs
 responder.py      an agent's answers to awarded questions; completions.py: their batched, streamed generation
-tool_calling/     answers that call a client's tools; known_prompts.py: prompts that are given as tokens
+tools/            answers and exports that call a client's tools; known_prompts.py: prompts that are given as tokens
 device_network.py  a live network of devices, for the gateway
 device_run.py     a run as one device stores it
 hub.py            upload of an export to the Hugging Face hub

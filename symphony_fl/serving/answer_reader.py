@@ -20,16 +20,16 @@ import torch
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
 from symphony_fl.data.labels import fold_label
-from symphony_fl.learning.environments.episode import Transcript
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
-from symphony_fl.learning.prompts.short_calls import Call, format_call
 from symphony_fl.learning.prompts.targets import format_target
 from symphony_fl.learning.prompts.task_form import find_reply_end
 from symphony_fl.learning.rl.batches import encoded
 from symphony_fl.learning.skills.answers import METRIC_NAMES, extract_answer, score_answer
 from symphony_fl.learning.skills.base import Skill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+from symphony_fl.tools.episode import Transcript
+from symphony_fl.tools.short_calls import Call, format_call
 
 _SHORTLIST = 8  # labels that are scored before the others
 

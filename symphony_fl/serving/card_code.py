@@ -14,12 +14,12 @@ from symphony_fl.data.turns import THINK_START
 from symphony_fl.learning.model.model_metadata import is_stored_in_4bit
 from symphony_fl.learning.model.text_model import load_text_model
 from symphony_fl.learning.prompts.markers import find_special_markers, list_reasoning_tags
-from symphony_fl.learning.prompts.tool_formats import ToolFormat
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import After, ChatSkill, ComputingSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.requested import requested_task
 from symphony_fl.serving.replies import TextSkill
+from symphony_fl.tools.formats import ToolFormat
 
 _PLACEHOLDER = "\ue000"  # a private-use character that stands for the input
 

@@ -30,7 +30,7 @@ from symphony_fl.serving.measured import HISTORY
 from symphony_fl.serving.merge import save_merged
 from symphony_fl.serving.modelfile import build_modelfile
 from symphony_fl.serving.ollama_route import describe_route, write_modelfiles
-from symphony_fl.serving.tool_export import describe_tool_serving, list_tool_notes
+from symphony_fl.serving.tools.export import describe_tool_serving, list_tool_notes
 from symphony_fl.storage.base_record import BASE_RECORD
 from symphony_fl.storage.best_adapter import LAST_ADAPTER, read_best_adapter, read_exported_round
 from symphony_fl.storage.checkpoints import read_committed_adapter

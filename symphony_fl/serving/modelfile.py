@@ -18,10 +18,10 @@ from symphony_fl.learning.prompts.targets import close_reasoning
 from symphony_fl.serving.card_code import describe_skill
 from symphony_fl.serving.exported import omits_joins
 from symphony_fl.serving.input_rows import list_input_columns
-from symphony_fl.serving.ollama_tools import ToolTemplate, quote_text, translate_tools
 from symphony_fl.serving.portable import adds_bos
 from symphony_fl.serving.replies import select_skill
-from symphony_fl.serving.tool_export import has_native_tools, has_tools
+from symphony_fl.serving.tools.export import has_native_tools, has_tools
+from symphony_fl.serving.tools.ollama import ToolTemplate, quote_text, translate_tools
 
 _SLOT = "\ue000"  # a private-use character that stands for a message
 _TAG = re.compile(r"<[^<>\s]+>|\[/?[A-Z_]+\]")

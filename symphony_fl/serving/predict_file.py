@@ -22,12 +22,12 @@ from symphony_fl.data.sheets import detect_delimiter
 from symphony_fl.data.tables import MAX_COLUMNS, MAX_ROWS, stream_table
 from symphony_fl.data.text_files import detect_encoding, read_lines
 from symphony_fl.data.writers import MAX_SHEET_CELL, check_sheet_row, format_cell, merge_types, write_table
-from symphony_fl.learning.prompts.short_calls import Call, format_call
 from symphony_fl.requests.aggregation import describe_replaced
 from symphony_fl.serving.exported import runs_queries
 from symphony_fl.serving.input_rows import RowRenderer, list_input_columns
 from symphony_fl.serving.predict_journal import Journal, name_journal, open_journal
 from symphony_fl.serving.predictor import SAMPLE_ROWS, Prediction, Predictor
+from symphony_fl.tools.short_calls import Call, format_call
 
 CHUNK_ROWS = 128
 EPISODE_COLUMNS = ("episode", "calls")

@@ -23,7 +23,6 @@ from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.resources import Resources
 from symphony_fl.data.errors import DataError, RowError
 from symphony_fl.data.values import is_conversation
-from symphony_fl.learning.environments.episode import Approve
 from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
@@ -39,6 +38,7 @@ from symphony_fl.serving.input_rows import RowRenderer
 from symphony_fl.serving.replies import TextSkill, render_input, select_skill
 from symphony_fl.serving.run_folder import latest_run
 from symphony_fl.storage.folders import named_run, symphony_folder
+from symphony_fl.tools.episode import Approve
 
 __all__ = ["SAMPLE_ROWS", "HasFolder", "Prediction", "Predictor", "load"]
 

@@ -22,7 +22,7 @@ from symphony_fl.requests.payload import Question, Reply, prepare_task
 from symphony_fl.requests.request import Chat
 from symphony_fl.serving.answer_reader import AnswerReader
 from symphony_fl.serving.completions import Job, complete_jobs
-from symphony_fl.serving.tool_calling.answers import prepare_turn, require_calls
+from symphony_fl.serving.tools.answers import prepare_turn, require_calls
 from symphony_fl.society.calibration import calibrated
 
 MAX_BATCH = 16  # questions that are generated together

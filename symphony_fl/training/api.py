@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Any
 from symphony_fl.api import Overrides, Progress, Result, _silent, _texts, run
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.launch.flower import new_run_folder
-from symphony_fl.learning.environments.permissions import Permissions
 from symphony_fl.learning.skills.reward_functions import save_definition, save_reward
 from symphony_fl.learning.skills.reward_source import SourceError
 from symphony_fl.storage.folders import closed_folder, symphony_folder, write_atomically
+from symphony_fl.tools.permissions import Permissions
 from symphony_fl.training.arguments import TrainRequest, asks_for_privacy
 from symphony_fl.training.cohorts import split_models
 from symphony_fl.training.plan import check_new_folder, plan_training, save_recipe

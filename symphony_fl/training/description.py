@@ -14,8 +14,8 @@ from symphony_fl.config.options import Recipe
 from symphony_fl.config.paths import parse_reward_model
 from symphony_fl.config.recipe import LocalRecipeError
 from symphony_fl.launch.progress import counted
-from symphony_fl.learning.environments.episode import start_episodes
 from symphony_fl.learning.skills import SkillError
+from symphony_fl.tools.episode import start_episodes
 
 if TYPE_CHECKING:
     from symphony_fl.learning.model.text_model import TextModel

@@ -18,14 +18,14 @@ from symphony_fl.build.learners import task_form
 from symphony_fl.data.tool_calls import format_calls, format_tools
 from symphony_fl.gateways.app import create_app, parts_of
 from symphony_fl.learning.prompts.context import prompt_tokens
-from symphony_fl.learning.prompts.tool_formats import Turn, choose_tool_format
 from symphony_fl.learning.rl import sampling
 from symphony_fl.learning.skills import SKILLS
 from symphony_fl.requests.aggregation import Completion
 from symphony_fl.requests.tool_use import ToolCall
 from symphony_fl.serving import completions
-from symphony_fl.serving.tool_calling.turns import ToolTurn
-from symphony_fl.sources.environments.skill import EnvironmentSkill
+from symphony_fl.serving.tools.turns import ToolTurn
+from symphony_fl.sources.tools.environments.skill import EnvironmentSkill
+from symphony_fl.tools.formats import Turn, choose_tool_format
 
 USER = {"role": "user", "content": "Open 0. Go."}
 LOOK = call("look", place="desk")

@@ -18,9 +18,9 @@ from symphony_fl.learning.skills import SKILLS
 from symphony_fl.requests.tool_use import ToolCall, ToolMessage, ToolUse
 from symphony_fl.serving.card_code import describe_skill
 from symphony_fl.serving.export import ExportForm, export
-from symphony_fl.serving.ollama_tools import translate_tools
 from symphony_fl.serving.portable import add_legacy_config
-from symphony_fl.serving.tool_calling.prompts import build_prompt
+from symphony_fl.serving.tools.ollama import translate_tools
+from symphony_fl.serving.tools.prompts import build_prompt
 
 
 @pytest.fixture(autouse=True)

@@ -31,10 +31,6 @@ from symphony_fl.config.bindings import Bindings
 from symphony_fl.edge.bindings import parse_bindings
 from symphony_fl.examples import DATA
 from symphony_fl.launch.run_directory import prepare_folder
-from symphony_fl.learning.environments.episode import start_episodes
-from symphony_fl.learning.environments.toolkit import load_toolkit
-from symphony_fl.learning.environments.tools import ToolkitError
-from symphony_fl.learning.prompts.tool_formats import Turn
 from symphony_fl.learning.rl.batches import encoded
 from symphony_fl.learning.rl.sampling import decode_completions
 from symphony_fl.learning.skills import get_skill
@@ -42,6 +38,10 @@ from symphony_fl.learning.skills.reward_functions import save_definition
 from symphony_fl.metrics.history import History
 from symphony_fl.metrics.regressions import describe_regressions
 from symphony_fl.storage.checkpoints import read_committed_adapter
+from symphony_fl.tools.episode import start_episodes
+from symphony_fl.tools.formats import Turn
+from symphony_fl.tools.tool import ToolkitError
+from symphony_fl.tools.toolkit import load_toolkit
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 SHOP = f"{DATA}/shop.py:Shop"

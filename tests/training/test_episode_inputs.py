@@ -5,9 +5,9 @@ from chat_models import save_chat_model
 from clinic import save_rows
 from episodes import call, plan_episodes, play_scripts
 
-from symphony_fl.learning.environments.loading import has_cleanup
-from symphony_fl.learning.prompts.tool_formats import Turn
 from symphony_fl.learning.skills import get_skill
+from symphony_fl.tools.formats import Turn
+from symphony_fl.tools.loading import has_cleanup
 
 CODE = '''
 class Basket:

@@ -23,13 +23,13 @@ import symphony_fl as sf
 from symphony_fl.build.preflight import preflight
 from symphony_fl.cli.main import main
 from symphony_fl.edge.bindings import parse_bindings
-from symphony_fl.learning.environments.servers import connection
-from symphony_fl.learning.environments.servers.secrets import Secrets
-from symphony_fl.learning.environments.servers.settings import ServerSettings, read_servers
-from symphony_fl.learning.environments.toolkit import load_toolkit
-from symphony_fl.learning.environments.tools import ToolkitError
-from symphony_fl.learning.prompts.tool_formats import Turn
 from symphony_fl.learning.skills import get_skill
+from symphony_fl.tools.formats import Turn
+from symphony_fl.tools.servers import connection
+from symphony_fl.tools.servers.secrets import Secrets
+from symphony_fl.tools.servers.settings import ServerSettings, read_servers
+from symphony_fl.tools.tool import ToolkitError
+from symphony_fl.tools.toolkit import load_toolkit
 
 TOKEN = "made-up-token-4711"
 DONE = Turn("Done.")

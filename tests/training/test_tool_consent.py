@@ -22,12 +22,12 @@ from tool_runs import write_tool_run
 import symphony_fl as sf
 from symphony_fl.build.learners import recipe_policy
 from symphony_fl.cli.main import main
-from symphony_fl.learning.environments.permissions import Access
-from symphony_fl.learning.environments.toolkit import load_toolkit
-from symphony_fl.learning.environments.tools import ToolkitError
-from symphony_fl.learning.prompts.tool_formats import Turn
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.serving.predict_journal import Journal
+from symphony_fl.tools.formats import Turn
+from symphony_fl.tools.permissions import Access
+from symphony_fl.tools.tool import ToolkitError
+from symphony_fl.tools.toolkit import load_toolkit
 from symphony_fl.training.api import _save_code
 
 NOTES = '''
@@ -231,8 +231,8 @@ def test_a_resumed_job_repeats_no_effect(run, tmp_path, monkeypatch, capsys, sto
 HOLDER = """
 import sys
 from pathlib import Path
-from symphony_fl.learning.environments.servers.server import Instance
-from symphony_fl.learning.environments.servers.settings import ServerSettings
+from symphony_fl.tools.servers.server import Instance
+from symphony_fl.tools.servers.settings import ServerSettings
 
 script = 'trap "" TERM; echo $$ "$0"  > started; sleep 600'
 Instance(ServerSettings(command="sh", args=["-c", script, "${EPISODE_DIR}"]), Path.cwd()).connect()

@@ -7,9 +7,6 @@ from functools import partial
 import library_tools
 import pytest
 
-from symphony_fl.learning.environments.toolkit import load_toolkit
-from symphony_fl.learning.environments.tools import build_signature, build_validator
-from symphony_fl.learning.prompts.short_calls import parse_calls
 from symphony_fl.sources.tools.chains import Chain, Link, Reference
 from symphony_fl.sources.tools.checks import find_fault
 from symphony_fl.sources.tools.decoys import draw_decoys, list_rivals, offer_tools, redirect_drafts
@@ -21,6 +18,9 @@ from symphony_fl.sources.tools.survey import survey_tools
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.sources.tools.values import Detail, draw_value
 from symphony_fl.sources.tools.variation import vary_words
+from symphony_fl.tools.short_calls import parse_calls
+from symphony_fl.tools.tool import build_signature, build_validator
+from symphony_fl.tools.toolkit import load_toolkit
 
 DOOR = Draft(
     "set_door",

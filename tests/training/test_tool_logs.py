@@ -11,12 +11,12 @@ from family_models import FAMILIES, save_family
 import symphony_fl as sf
 from symphony_fl.build.learners import grpo_settings, recipe_policy, task_form
 from symphony_fl.data.examples import load_examples
-from symphony_fl.learning.prompts.tool_formats import Turn
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.batches import encoded
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.supervised import Supervision
 from symphony_fl.learning.skills import get_skill
+from symphony_fl.tools.formats import Turn
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 CODE = 'def price(stamps: int):\n    """Price stamps."""\n    return 3 * stamps'

@@ -23,8 +23,6 @@ from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_pol
 from symphony_fl.cli.main import main
 from symphony_fl.config.allowed import Allowed
 from symphony_fl.config.recipe import RecipeError
-from symphony_fl.learning.environments.toolkit import load_toolkit
-from symphony_fl.learning.prompts.tool_formats import OPEN, Turn
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.demonstrations import encode_demonstrations
 from symphony_fl.learning.skills import Task, get_skill
@@ -37,6 +35,8 @@ from symphony_fl.sources.tools.survey import survey_tools
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.sources.tools.values import Detail
 from symphony_fl.sources.tools.writing import write_requests
+from symphony_fl.tools.formats import OPEN, Turn
+from symphony_fl.tools.toolkit import load_toolkit
 from symphony_fl.training.plan import TrainRequest
 from symphony_fl.training.shared_task import plan_shared_task
 

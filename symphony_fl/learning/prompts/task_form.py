@@ -24,10 +24,10 @@ from symphony_fl.learning.model.tokenizer import with_plain_text
 from symphony_fl.learning.prompts.markers import MARKERS, to_model_tags, to_think_tags
 from symphony_fl.learning.prompts.prompt import Prompt, as_prompt, task_prompt
 from symphony_fl.learning.prompts.targets import append_prefill, close_reasoning
-from symphony_fl.learning.prompts.tool_formats import ToolFormat, choose_tool_format
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.base import ChatSkill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+from symphony_fl.tools.formats import ToolFormat, choose_tool_format
 
 Messages = list[dict[str, str]]
 _PROBE = "SymphonyReply"

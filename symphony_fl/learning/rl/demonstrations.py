@@ -21,12 +21,12 @@ from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.tokenizer import left_padded
 from symphony_fl.learning.prompts.context import prompt_tokens
 from symphony_fl.learning.prompts.prompt import Prompt
-from symphony_fl.learning.prompts.tool_formats import OPEN
 from symphony_fl.learning.rl.batches import TextRows
 from symphony_fl.learning.rl.micro_batches import measure_common_start, split_rows
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.shared_prompts import capture_logits, score_tokens
 from symphony_fl.learning.rl.token_scores import compute_token_kl
+from symphony_fl.tools.formats import OPEN
 
 EpisodeTokens = tuple[list[int], list[int], list[int]]
 """The prompt's ids, the further ids, and for each of those a 1 if it is a target, or else 0 or `OPEN`."""

@@ -14,12 +14,12 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 
 import torch
 
-from symphony_fl.learning.environments.episode import Episode, answer_calls, end_detours
 from symphony_fl.learning.model.forward import Forward
 from symphony_fl.learning.model.tokenizer import left_padded
 from symphony_fl.learning.rl.host_reads import read_tokens
 from symphony_fl.learning.rl.shared_prompts import read_prompts
 from symphony_fl.learning.skipped import LogitsNotFinite
+from symphony_fl.tools.episode import Episode, answer_calls, end_detours
 
 Choose = Callable[..., tuple[torch.Tensor, torch.Tensor]]
 """Maps logits [B, V], uniform draws [B] and optionally given tokens by row to tokens and their log-probabilities."""

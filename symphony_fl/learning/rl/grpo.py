@@ -31,7 +31,6 @@ from typing import Protocol
 import numpy as np
 import torch
 
-from symphony_fl.learning.environments.episode import measure_episodes, release_episodes
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.report import LearnReport, Meter
 from symphony_fl.learning.rl.backtracking import CHECKED_ROWS, backtrack, measure_best_samples
@@ -47,6 +46,7 @@ from symphony_fl.learning.rl.solutions import SOLUTION_WEIGHT, Solution, select_
 from symphony_fl.learning.rl.supervised import Supervision
 from symphony_fl.learning.skills import Task
 from symphony_fl.learning.tasks.task_sampler import Sampler
+from symphony_fl.tools.episode import measure_episodes, release_episodes
 
 _STREAM = 0x47  # separates the learner's random stream from others drawn from the same seed
 

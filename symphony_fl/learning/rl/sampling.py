@@ -25,13 +25,6 @@ from typing import Any
 import torch
 from torch.nn.utils.rnn import pad_sequence
 
-from symphony_fl.learning.environments.episode import (
-    ENDINGS,
-    Episode,
-    Transcript,
-    release_episodes,
-    start_episodes,
-)
 from symphony_fl.learning.model.forward import (
     BudgetedForward,
     Cache,
@@ -60,6 +53,13 @@ from symphony_fl.learning.skills.base import JudgedVote
 from symphony_fl.learning.skills.text import reopen_thoughts
 from symphony_fl.learning.skipped import LogitsNotFinite, PromptTooLong
 from symphony_fl.learning.step_hook import run_step_hook
+from symphony_fl.tools.episode import (
+    ENDINGS,
+    Episode,
+    Transcript,
+    release_episodes,
+    start_episodes,
+)
 
 logger = logging.getLogger(__name__)
 

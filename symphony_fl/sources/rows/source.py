@@ -189,7 +189,7 @@ def _choose_label_defaults(plan: PlanContext, rows: Values, targets: int, *, pro
 
 def _choose_tool_format(plan: PlanContext, options: Values, thinks: bool) -> Values:
     """Return the `tasks` values for rows with tools in the format of the model's episodes, unless text is wanted."""
-    from symphony_fl.learning.prompts.tool_formats import choose_tool_format
+    from symphony_fl.tools.formats import choose_tool_format
 
     layout = plan.profile.first.columns.layout
     is_given = "tasks.tool_format" in plan.keys

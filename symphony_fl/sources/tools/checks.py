@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
-from symphony_fl.learning.environments.tools import Signature
 from symphony_fl.sources.tools.drafts import INCOMPLETE, Draft
 from symphony_fl.sources.tools.values import Detail, is_free_text, list_properties
 from symphony_fl.sources.tools.words import (
@@ -20,6 +19,7 @@ from symphony_fl.sources.tools.words import (
     split_words,
     stem_word,
 )
+from symphony_fl.tools.tool import Signature
 
 MAX_UNKNOWN_WORDS = 3  # that neither the tool nor the details explain
 _CODE = re.compile(r"[=_{}()<>\[\]|]|\b(action|details):", re.IGNORECASE)

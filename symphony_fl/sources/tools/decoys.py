@@ -12,7 +12,6 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from symphony_fl.learning.environments.tools import Signature
 from symphony_fl.sources.tools.drafts import Draft, vary_verb
 from symphony_fl.sources.tools.values import Detail, Schema, list_properties
 from symphony_fl.sources.tools.words import (
@@ -24,6 +23,7 @@ from symphony_fl.sources.tools.words import (
     list_synonyms,
     split_name,
 )
+from symphony_fl.tools.tool import Signature
 
 MAX_DECOYS = 6  # each lengthens the prompt
 _P_DISGUISE = 0.5  # that a real tool is described like its decoy

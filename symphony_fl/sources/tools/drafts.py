@@ -8,7 +8,6 @@ from collections.abc import Container, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from symphony_fl.learning.environments.tools import Signature, ToolkitError, build_validator
 from symphony_fl.sources.tools.chains import PLACEHOLDERS, Chain, Link, Origins, draw_chain, fail_search
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.sources.tools.values import Detail
@@ -20,6 +19,7 @@ from symphony_fl.sources.tools.words import (
     split_name,
     split_words,
 )
+from symphony_fl.tools.tool import Signature, ToolkitError, build_validator
 
 UNSERVED = "no tool"
 INCOMPLETE = "missing value"

@@ -11,13 +11,13 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from symphony_fl.learning.prompts.short_calls import Call, parse_calls
 from symphony_fl.sources.tools.chains import Reference
 from symphony_fl.sources.tools.results import is_failure, list_fields
 from symphony_fl.sources.tools.survey import Survey
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.sources.tools.values import simplify_schema
 from symphony_fl.storage.transcripts import parse_transcript
+from symphony_fl.tools.short_calls import Call, parse_calls
 
 
 @dataclass

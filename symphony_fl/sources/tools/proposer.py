@@ -22,7 +22,6 @@ from statistics import fmean
 
 import torch
 
-from symphony_fl.learning.prompts.short_calls import format_call
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl import grpo
 from symphony_fl.learning.rl.batches import Scored
@@ -43,6 +42,7 @@ from symphony_fl.sources.tools.writing import (
     count_request_tokens,
     write_requests,
 )
+from symphony_fl.tools.short_calls import format_call
 
 TASKS_PER_DRAFT = 1.6  # expected of a group
 OVERSAMPLING = 16  # draws of the curriculum for each draft

@@ -11,11 +11,11 @@ from symphony_fl.data.examples import load_examples
 from symphony_fl.data.names import list_names, normalize_name, select_names
 from symphony_fl.data.tool_calls import CALL_START, format_calls, read_calls
 from symphony_fl.data.values import is_conversation
-from symphony_fl.learning.environments.toolkit import Toolkit
 from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, Stamp
 from symphony_fl.learning.skills.structured import find_calls
-from symphony_fl.sources.environments.tasks import read_rows
 from symphony_fl.sources.tools.drafts import DECLINE
+from symphony_fl.sources.tools.environments.tasks import read_rows
+from symphony_fl.tools.toolkit import Toolkit
 
 _CALL_NAMES = ("calls", "tool_calls", "call", "tool", "function", "answer", "answers")
 _ARGUMENT_NAMES = ("arguments", "args", "parameters")

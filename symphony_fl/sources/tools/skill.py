@@ -18,20 +18,20 @@ import numpy as np
 from symphony_fl.data.examples import Example, load_examples
 from symphony_fl.data.tables import Table
 from symphony_fl.data.tool_calls import format_calls
-from symphony_fl.learning.environments.toolkit import Toolkit
-from symphony_fl.learning.environments.tools import Signature
 from symphony_fl.learning.skills.base import Task
 from symphony_fl.learning.skills.datasets.prompt_answer import Progress
 from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, read_stamp
 from symphony_fl.learning.skills.structured import find_calls
-from symphony_fl.sources.environments.limits import TOKEN_CHARACTERS
-from symphony_fl.sources.environments.logs import DEMONSTRATION
-from symphony_fl.sources.environments.skill import GENERATED, EnvironmentSkill
 from symphony_fl.sources.tools.drafts import INCOMPLETE, UNSERVED, Draft, Drafter
+from symphony_fl.sources.tools.environments.limits import TOKEN_CHARACTERS
+from symphony_fl.sources.tools.environments.logs import DEMONSTRATION
+from symphony_fl.sources.tools.environments.skill import GENERATED, EnvironmentSkill
 from symphony_fl.sources.tools.judge import Judge
 from symphony_fl.sources.tools.requests import read_requests
 from symphony_fl.sources.tools.survey import Survey, survey_tools
 from symphony_fl.sources.tools.trials import Trials
+from symphony_fl.tools.tool import Signature
+from symphony_fl.tools.toolkit import Toolkit
 
 if TYPE_CHECKING:
     from symphony_fl.learning.model.adapters import Policy
@@ -187,7 +187,7 @@ class ToolSkill(EnvironmentSkill):
         return list(task.example.offered) if isinstance(task.example, WrittenRequest) else signatures
 
     def render(self, form: TaskForm, base: Any, task: Task, history: Sequence[tuple[str, str]]) -> Prompt:
-        from symphony_fl.learning.prompts.tool_formats import Turn
+        from symphony_fl.tools.formats import Turn
 
         prompt = super().render(form, base, task, history)
         scenario = prompt.scenario

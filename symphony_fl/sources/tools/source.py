@@ -19,17 +19,17 @@ from symphony_fl.errors import printable
 from symphony_fl.learning.skills.base import SkillError
 from symphony_fl.learning.skills.structured import find_calls
 from symphony_fl.learning.tasks.task_sampler import held_out
-from symphony_fl.sources.environments.limits import choose_limits
-from symphony_fl.sources.environments.skill import EnvironmentSkill
-from symphony_fl.sources.environments.source import (
+from symphony_fl.sources.tools.decoys import MAX_DECOYS
+from symphony_fl.sources.tools.drafts import INCOMPLETE, UNSERVED
+from symphony_fl.sources.tools.environments.limits import choose_limits
+from symphony_fl.sources.tools.environments.skill import EnvironmentSkill
+from symphony_fl.sources.tools.environments.source import (
     Environments,
     check_servers,
     choose_warm_start,
     load_format,
 )
-from symphony_fl.sources.environments.tasks import MAX_KINDS
-from symphony_fl.sources.tools.decoys import MAX_DECOYS
-from symphony_fl.sources.tools.drafts import INCOMPLETE, UNSERVED
+from symphony_fl.sources.tools.environments.tasks import MAX_KINDS
 from symphony_fl.sources.tools.skill import ToolSkill
 from symphony_fl.training.choices import ExplainedValues
 from symphony_fl.training.presets import select_parts

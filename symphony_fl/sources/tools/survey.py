@@ -13,13 +13,13 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any
 
-from symphony_fl.learning.environments.tools import NOT_EXECUTED
 from symphony_fl.sources.tools.chains import Chain, Link, Parameter, draw_chain
 from symphony_fl.sources.tools.results import LABELS, is_failure, is_id, list_fields
 from symphony_fl.sources.tools.states import read_states, select_required
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.sources.tools.values import is_free_text, list_properties, list_texts
 from symphony_fl.sources.tools.words import VERB_CONCEPTS, find_concepts
+from symphony_fl.tools.tool import NOT_EXECUTED
 
 logger = logging.getLogger(__name__)
 

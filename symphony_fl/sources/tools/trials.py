@@ -6,13 +6,13 @@ from collections.abc import Callable
 from copy import deepcopy
 from functools import partial
 
-from symphony_fl.learning.environments.permissions import Access
-from symphony_fl.learning.environments.seeding import call_seeded, restore_generators
-from symphony_fl.learning.environments.servers.server import Server, Session
-from symphony_fl.learning.environments.toolkit import Toolkit
-from symphony_fl.learning.environments.tools import NOT_EXECUTED, Arguments, ServerError, Tool, ToolkitError
-from symphony_fl.learning.environments.worker import TimeLimitError, run_calls
 from symphony_fl.sources.tools.words import READING, find_concepts, split_name
+from symphony_fl.tools.permissions import Access
+from symphony_fl.tools.seeding import call_seeded, restore_generators
+from symphony_fl.tools.servers.server import Server, Session
+from symphony_fl.tools.tool import NOT_EXECUTED, Arguments, ServerError, Tool, ToolkitError
+from symphony_fl.tools.toolkit import Toolkit
+from symphony_fl.tools.worker import TimeLimitError, run_calls
 
 
 class Trials:

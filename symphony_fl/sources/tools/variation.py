@@ -10,7 +10,6 @@ import random
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from symphony_fl.learning.environments.tools import Signature
 from symphony_fl.sources.tools.checks import find_fault, sets_value
 from symphony_fl.sources.tools.drafts import Draft
 from symphony_fl.sources.tools.values import find_bounds, list_properties
@@ -24,6 +23,7 @@ from symphony_fl.sources.tools.words import (
     split_name,
     split_words,
 )
+from symphony_fl.tools.tool import Signature
 
 Check = Callable[[list[str]], bool]
 

@@ -12,12 +12,10 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
-from symphony_fl.learning.environments.tools import Signature
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.prompts.targets import close_reasoning
 from symphony_fl.learning.prompts.task_form import Messages, TaskForm
-from symphony_fl.learning.prompts.tool_formats import choose_tool_format
 from symphony_fl.learning.rl.sampling import Rollout, generate
 from symphony_fl.learning.step_hook import run_step_hook
 from symphony_fl.sources.tools.chains import Origins, Parameter
@@ -25,6 +23,8 @@ from symphony_fl.sources.tools.checks import find_fault
 from symphony_fl.sources.tools.drafts import MAX_ACTION_CHARACTERS, Draft, Drafter
 from symphony_fl.sources.tools.values import list_texts
 from symphony_fl.sources.tools.words import NUMBERS, VERB_CONCEPTS, find_concepts, split_name
+from symphony_fl.tools.formats import choose_tool_format
+from symphony_fl.tools.tool import Signature
 
 TEMPERATURE = 0.9
 REQUEST_TOKENS = 20  # besides the values

@@ -7,8 +7,8 @@ from unittest import mock
 import torch
 
 from symphony_fl.build.learners import recipe_policy, task_form
-from symphony_fl.learning.prompts.tool_formats import Turn
 from symphony_fl.learning.rl import sampling
+from symphony_fl.tools.formats import Turn
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 VAULT = '''
