@@ -5,7 +5,6 @@ from unittest import mock
 import peer_app
 
 import symphony_fl as sf
-from symphony_fl.config.option import Options, get_options
 from symphony_fl.flower import Peer
 
 PEER_ROUNDS = 14  # enough for a checkpoint
@@ -16,18 +15,9 @@ INPUTS = {
     "private": ["7 parcel", "no login"],
     "tools": ["Name thing 500.", "Say more."],
     "cohorts": ["7 parcel", "no login"],
+    "requests": ["Look on the desk.", "Say more."],
+    "sheets": ["Who lives in Lyon?", "How many orders have a total above 50?"],
 }
-
-
-def list_options():
-    """Return the recipe keys of every built-in section."""
-    sf.load_recipe("default")  # imports the sections
-    sections = [Options]
-    for section in sections:
-        sections += [
-            sub for sub in section.__subclasses__() if sub.__module__.startswith("symphony_fl.config")
-        ]
-    return {section.__name__: " ".join(get_options(section)) for section in sections[1:]}
 
 
 def record_answers(run):
@@ -43,9 +33,10 @@ def record_answers(run):
         prompts.update({text: prompt.text for text in INPUTS[run.name] if text in prompt.text})
         return prompt
 
+    has_tools = run.name in ("tools", "requests")
     with mock.patch.object(TaskForm, "prompt", record):
-        predictions = predictor.predict(INPUTS[run.name], max_new_tokens=120 if run.name == "tools" else 12)
-    if run.name == "tools":  # the transcript holds the calls and their results
+        predictions = predictor.predict(INPUTS[run.name], max_new_tokens=120 if has_tools else 12)
+    if has_tools:  # the transcript holds the calls and their results
         return {"prompts": prompts, "answers": [prediction.completion for prediction in predictions]}
     return {"prompts": prompts, "answers": [prediction.answer for prediction in predictions]}
 

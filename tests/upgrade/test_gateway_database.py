@@ -17,7 +17,7 @@ def query(file, statement):
         return database.execute(statement).fetchall()
 
 
-@pytest.mark.parametrize("release", ["0.2", "b85a6fcd", "0.3", "0.4"])
+@pytest.mark.parametrize("release", ["0.2", "b85a6fcd", "0.3", "0.4", "0.5"])
 def test_a_released_database_keeps_its_rows(unpack, release):
     file = unpack(release, "requests.db")
     with closing(RequestStore(f"sqlite:///{file}")) as store:

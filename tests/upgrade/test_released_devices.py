@@ -16,7 +16,7 @@ from symphony_fl.launch.run_directory import load_resumed_recipe
 from symphony_fl.storage.versions import read_result
 
 pytestmark = pytest.mark.loopback
-RELEASES = ["b85a6fcd", "0.3", "0.4"]
+RELEASES = ["b85a6fcd", "0.3", "0.4", "0.5"]
 
 
 @pytest.mark.parametrize("release", RELEASES)
@@ -43,6 +43,7 @@ def test_a_device_keeps_its_assignment_and_checkpoint(unpack, release):
         pytest.param("b85a6fcd", marks=pytest.mark.integration),
         pytest.param("0.3", marks=pytest.mark.integration),
         pytest.param("0.4", marks=pytest.mark.slow),
+        pytest.param("0.5", marks=pytest.mark.slow),
     ],
 )
 def test_an_autonomous_run_extends_on_its_devices(unpack, release, tmp_path_factory):

@@ -7,7 +7,7 @@ from flwr.app import Message
 from symphony_fl.flower.protocol import Reply, decode_record
 
 
-@pytest.mark.parametrize("release", ["b85a6fcd", "0.3", "0.4"])
+@pytest.mark.parametrize("release", ["b85a6fcd", "0.3", "0.4", "0.5"])
 @pytest.mark.parametrize("rule", RULES)
 def test_recorded_requests_get_the_recorded_replies(unpack, release, rule):
     grid, requests = create_grid(), sorted(unpack(release, f"drop_in/{rule}").glob("*.request"))

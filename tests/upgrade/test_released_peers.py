@@ -23,13 +23,16 @@ from symphony_fl.identity.did_key import did_from_public_key, public_key_of
 from symphony_fl.mesh.invitations import parse_invitation
 from symphony_fl.mesh.joining import Joiner
 
-RELEASES = ["0.3", "0.4"]
+RELEASES = ["0.3", "0.4", "0.5"]
 
 
 @pytest.mark.loopback
 @pytest.mark.parametrize(
     "release",
-    [pytest.param("0.3", marks=pytest.mark.integration), pytest.param("0.4", marks=pytest.mark.slow)],
+    [
+        pytest.param("0.3", marks=pytest.mark.integration),
+        *(pytest.param(one, marks=pytest.mark.slow) for one in RELEASES[1:]),
+    ],
 )
 def test_interrupted_peers_resume_to_the_same_weights(unpack, release):
     folder = unpack(release, "peers")

@@ -13,7 +13,7 @@ from symphony_fl.registry import get_model_spec
 
 
 @pytest.mark.parametrize(
-    ("release", "count"), [("0.1", 25), ("0.2", 32), ("b85a6fcd", 37), ("0.3", 37), ("0.4", 37)]
+    ("release", "count"), [("0.1", 25), ("0.2", 32), ("b85a6fcd", 37), ("0.3", 37), ("0.4", 37), ("0.5", 37)]
 )
 def test_bundled_files_load_as_their_release_resolved_them(unpack, release, count):
     files = sorted(unpack(release, "recipes").glob("*.yaml"))

@@ -12,6 +12,7 @@ from in_this_process import run_here
 from released_jobs import INPUTS, record_answers
 from safetensors.numpy import load_file
 
+import symphony_fl as sf
 from clients.home.founding import HomeError
 from clients.home.home import Home
 from clients.home.homes import Homes
@@ -26,10 +27,13 @@ from symphony_fl.metrics.history import History
 from symphony_fl.storage.best_adapter import read_best_adapter
 from symphony_fl.storage.verdicts import read_verdicts
 from symphony_fl.storage.versions import STATE_VERSION, VERSIONS, FormatError, read_result, read_state_version
+from symphony_fl.tracking.destination import resolve_destination
 from symphony_fl.tracking.spool import Spool
 
-RELEASES = ["0.1", "0.2", "b85a6fcd", "0.3", "0.4"]
+RELEASES = ["0.1", "0.2", "b85a6fcd", "0.3", "0.4", "0.5"]
 JOBS_OF_0_3 = [("0.3", name) for name in ("rows", "reward", "database")]
+JOBS_OF_0_4 = [("0.4", name) for name in INPUTS if name not in ("requests", "sheets")]
+JOBS_OF_0_5 = [("0.5", name) for name in INPUTS]
 INTEGRATION = pytest.mark.integration
 # Converts a home as an agent's first commit does, and is killed before the nth rename.
 KILLED_MIGRATION = """
@@ -58,11 +62,16 @@ def skip_plots(monkeypatch):
 
 @pytest.fixture
 def unpack_inputs(unpack, monkeypatch):
-    """Return a function that extracts a release's data and models into a new home directory."""
+    """Return a function that extracts a release's data and models into a new home directory.
+
+    It takes the upgrade step for tools, unless told otherwise.
+    """
     from symphony_fl.learning.model import adapters, base_model, text_model
 
-    def extract(release):
+    def extract(release, declares=True):
         inputs = unpack(release, "inputs")
+        if declares and (tools := inputs / "tools.py").exists():
+            tools.write_text(f'READ_ONLY = ["look"]\n{tools.read_text()}')
         monkeypatch.setenv("HOME", str(inputs.parent))
         # Cached models have the same names, but the paths of another test's home.
         monkeypatch.setattr(adapters, "_policies", {})
@@ -104,6 +113,7 @@ def check_resumed(run, finished):
         ("b85a6fcd", "tree"),
         ("0.3", "default"),
         ("0.4", "default"),
+        ("0.5", "default"),
         ("0.1", "selfplay"),
         *(pytest.param("0.1", name, marks=INTEGRATION) for name in ("clip", "choco", "async", "centralized")),
     ],
@@ -115,7 +125,10 @@ def test_an_interrupted_run_resumes(unpack, release, name):
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("release", "name"), [("b85a6fcd", "rows"), *JOBS_OF_0_3, ("0.4", "tools")])
+@pytest.mark.parametrize(
+    ("release", "name"),
+    [("b85a6fcd", "rows"), *JOBS_OF_0_3, ("0.4", "tools"), ("0.5", "requests"), ("0.5", "sheets")],
+)
 def test_a_train_run_resumes_evaluates_and_exports(unpack, unpack_inputs, tmp_path, release, name):
     unpack_inputs(release)
     run, finished = unpack(release, f"interrupted/{name}"), unpack(release, f"finished/{name}")
@@ -184,13 +197,33 @@ def test_a_private_run_opens_and_exports_unchanged(unpack, unpack_inputs, tmp_pa
     assert read_files(run) == before
 
 
-@pytest.mark.parametrize(("release", "name"), [*JOBS_OF_0_3, *(("0.4", name) for name in INPUTS)])
+@pytest.mark.parametrize(("release", "name"), [*JOBS_OF_0_3, *JOBS_OF_0_4, *JOBS_OF_0_5])
 def test_a_train_run_keeps_its_prompts_and_answers(unpack, unpack_inputs, release, name):
     inputs = unpack_inputs(release)
     run = unpack(release, f"finished/{name}")
     recorded = json.loads((inputs / f"{name}-answers.json").read_text())
     assert list(recorded["prompts"]) == INPUTS[name] and all(recorded["answers"])
     assert record_answers(run) == recorded
+
+
+def test_a_run_opens_before_its_tools_are_declared(unpack, unpack_inputs, capsys):
+    unpack_inputs("0.5", declares=False)
+    run = unpack("0.5", "finished/tools")
+    assert sf.load(run)("Say more.").calls == [{"name": "look", "arguments": {"place": "desk"}}]
+    assert main(["eval", "--run", str(run)]) == 2
+    assert "READ_ONLY" in capsys.readouterr().err
+
+
+def test_a_privacy_record_keeps_its_plan_and_steps(unpack):
+    run = unpack("0.5", "finished/private")
+    assert json.loads((run / "agents/0000/privacy.json").read_text())["version"] == 2
+    assert 0 < read_budget(run / "agents/0000").compute_total() <= 8
+
+
+def test_a_run_keeps_its_tracking_destination(unpack):
+    run = unpack("0.5", "destination")
+    (run / "recipe.json").touch()
+    assert resolve_destination(folder=run) == ("http://127.0.0.1:1", "team")
 
 
 @pytest.mark.parametrize("name", ["rows", "reward"])

@@ -3,14 +3,15 @@
     git archive f7268cb | tar x -C OLD && cd OLD && python PATH/write_fixtures.py 0.1
 
 Release 0.1 is f7268cb and 0.2 is 126de19. The release after them also calls itself 0.2.0, and is named by its commit,
-b85a6fcd. Release 0.3 is 6b0867c7 and 0.4 is 79c8d330. Put OLD on PYTHONPATH, and run the current release once before,
-so that the toy model is cached. Delete OLD/tests/support/released_jobs.py, so that the current one is used.
+b85a6fcd. Release 0.3 is 6b0867c7, 0.4 is 79c8d330 and 0.5 is a8fff842. Put OLD on PYTHONPATH, and run the current
+release once before, so that the toy model is cached. Delete OLD/tests/support/released_jobs.py, so that the
+current one is used.
 
-surface-RELEASE.json   commands and flags, recipe keys and HTTP routes
 data-RELEASE.tar.xz    bundled recipes, runs and a gateway database; the keys in it protect nothing
                        from b85a6fcd also: a run on model-written rows, devices, and messages of the drop-in
                        from 0.3 also: a database run, a reward run, their answers, peers and invitations
                        from 0.4 also: a private run from one file with its warm start, a run with tools, and two cohorts
+                       from 0.5 also: a run on tools alone, one on sheets, and a tracking destination
 """
 
 import dataclasses
@@ -50,10 +51,12 @@ RUNS = {
     },
     "0.3": {"default": "default agents=3 selfplay.bootstrap=0 ledger=true"},
     "0.4": {"default": "default agents=3 selfplay.bootstrap=0 ledger=true"},
+    "0.5": {"default": "default agents=3 selfplay.bootstrap=0 ledger=true"},
 }[RELEASE]
 HAS_PEERS = RELEASE not in ("0.1", "0.2", "b85a6fcd")
 HAS_PRIVACY = HAS_PEERS and RELEASE != "0.3"
-KEPT_WHOLE = ("default", "rows", "database", "reward", "private", "tools", "cohorts")
+HAS_REQUESTS = HAS_PRIVACY and RELEASE != "0.4"
+KEPT_WHOLE = ("default", "rows", "database", "reward", "private", "tools", "cohorts", "requests", "sheets")
 CENTURY_HOURS = 876_000
 REWARD = """
 def variety(completions, scale, **kwargs):
@@ -98,7 +101,7 @@ def write_run(root, name, recipe):
             grid, server_app.Run(recipe, name, folder)
         )
     Recorder.log_figures = log_figures
-    shutil.rmtree(folder / "plots")
+    shutil.rmtree(folder / "plots", ignore_errors=True)  # a run without scores has none
     if name not in KEPT_WHOLE:  # only the final adapters are compared
         for file in [*folder.glob("agents/*/*.*"), *folder.glob("tracking*")]:
             file.unlink()
@@ -126,9 +129,11 @@ def write_train_runs(root):
     if HAS_PRIVACY:
         write_caller(root / "inputs/caller")
     for name, (file, rows, more) in jobs.items():
-        base = "inputs/caller" if name == "tools" else "inputs/model"
+        base = "inputs/caller" if name in ("tools", "requests") else "inputs/model"
         settings = f"{overrides} {more} model.name=~/{base}".split()
-        request = TrainRequest([f"~/inputs/{file}"], str(root / base), 2, rows=rows, overrides=settings)
+        request = TrainRequest(
+            [f"~/inputs/{file}"] * bool(file), str(root / base), 2, rows=rows, overrides=settings
+        )
         if name == "cohorts":
             request = dataclasses.replace(request, agents=3, other_models=[str(root / "inputs/caller")])
         with mock.patch.dict(os.environ, HOME=str(root)):
@@ -189,6 +194,18 @@ def write_job_inputs(folder):
     (folder / "turns.py").write_text(TURNS_REWARD)
     tools = {"tools": ["~/inputs/tools.py"], "rewards": ["~/inputs/turns.py:turns"], "turn_tokens": 6}
     episodes = "tasks.rows.warm_start=0 learner.max_new_tokens=120 learner.prompts=2 learner.samples=4"
+    if HAS_REQUESTS:
+        (folder / "sheets").mkdir()
+        (folder / "sheets/customers.csv").write_text(
+            "id,name,city\n"
+            + "".join(f"{n},Name {n},{['Lyon', 'Oslo', 'Porto'][n % 3]}\n" for n in range(1, 13))
+        )
+        (folder / "sheets/orders.csv").write_text(
+            "id,customer_id,total\n" + "".join(f"{n},{1 + n % 12},{7 * n}\n" for n in range(1, 31))
+        )
+        alone = "tasks.held_out=4 tasks.rows.warm_start=0 learner.max_new_tokens=120 learner.supervised=4"
+        jobs["requests"] = ("", {"tools": ["~/inputs/tools.py"]}, f"{alone} learner.prompts=2")
+        jobs["sheets"] = ("sheets", {}, f"{small} learner.supervised=2")
     return jobs | {
         "private": ("tickets.csv", {}, "privacy.epsilon=8 learner.supervised=12"),
         "tools": ("prompts.csv", tools, f"{small} {episodes}"),
@@ -262,6 +279,15 @@ def write_peers(folder):
     np.save(folder / "weights.npy", [result.arrays["weight"].numpy() for result in results])
 
 
+def write_destination(root):
+    """Write the record of an inherited tracking store."""
+    from symphony_fl.tracking.destination import save_environment
+
+    (root / "destination").mkdir()
+    with mock.patch.dict(os.environ, MLFLOW_TRACKING_URI="http://127.0.0.1:1", MLFLOW_EXPERIMENT_NAME="team"):
+        save_environment(root / "destination")
+
+
 def write_database(root):
     from symphony_fl.gateways.store import Entry, RequestStore
     from symphony_fl.requests.request import Request
@@ -289,20 +315,6 @@ def write_archive(root):
             entry = tarfile.TarInfo(name)
             entry.size, entry.mode = len(data), 0o600
             archive.addfile(entry, io.BytesIO(data))
-
-
-def read_first_surface():
-    from symphony_fl.cli import _parser
-    from symphony_fl.options import Recipe
-    from symphony_fl.tracking import flat_items
-
-    commands = {
-        name: " ".join(
-            word for action in parser._actions[1:] for word in action.option_strings or action.choices or ()
-        )
-        for name, parser in _parser()._actions[-1].choices.items()
-    }
-    return {"commands": commands, "keys": flat_items(dataclasses.asdict(Recipe())), "routes": []}
 
 
 if __name__ == "__main__":
@@ -339,15 +351,6 @@ if __name__ == "__main__":
                 record_transcript(rule, root / "drop_in")
         if RELEASE != "0.1":
             write_database(root)
+        if HAS_REQUESTS:
+            write_destination(root)
         write_archive(root)
-        if RELEASE == "0.1":
-            surface = read_first_surface()
-        else:
-            from released_surface import list_commands, list_routes
-
-            surface = {"commands": list_commands(), "routes": list_routes(root / "finished/default")}
-        if HAS_PEERS:
-            from released_jobs import list_options
-
-            surface["options"] = list_options()
-    (HERE / f"surface-{RELEASE}.json").write_text(json.dumps(surface, indent=1) + "\n")
