@@ -216,7 +216,7 @@ def _parse_columns(items: list[str]) -> dict[str, str]:
     columns = {}
     for item in items:
         field, _, name = item.partition("=")
-        if field not in FIELDS or not name:
+        if field not in FIELDS or not (name or item == "reward="):
             raise typer.BadParameter(
                 f"{item!r}: must be FIELD=NAME, with one of the fields {', '.join(FIELDS)}",
                 param_hint="--column",

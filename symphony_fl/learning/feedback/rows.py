@@ -58,11 +58,13 @@ FIELDS = {
 _LABELS = dict.fromkeys(("true", "yes", "1", "1.0"), 1.0) | dict.fromkeys(("false", "no", "0", "0.0"), 0.0)
 _DECIMAL_COMMA = re.compile(r"-?(0,\d+|\d+,\d\d?)")  # 1,234 is ambiguous
 _GROUPED_DIGITS = re.compile(r"-?\d{1,3}([,. ])\d{3}(\1\d{3})*(?!\1)[.,]\d+")
+_RATING = re.compile(r"-?\d{1,3}([.,]\d+)?|true|false|yes|no", re.IGNORECASE)
+_IDENTIFIER = re.compile(r"(?i:(^|[\W_])(id|idx|index|unnamed)($|[\W_]))|Id$|^$")
 _normalize = lru_cache(maxsize=256)(normalize_name)
 
 
 class FeedbackRow:
-    """One row, which tracks the columns that were read. `columns` maps fields to the user's column names."""
+    """One row, which tracks the columns that were read. `columns` maps fields to column names, or to none."""
 
     def __init__(self, values: Mapping[str, Any], columns: Mapping[str, str] | None = None) -> None:
         self._values = values
@@ -70,9 +72,9 @@ class FeedbackRow:
         by_name = {_normalize(name): name for name in reversed(list(values))}
         self._named = {}
         for field, name in (columns or {}).items():
-            if _normalize(name) not in by_name:
+            if name and _normalize(name) not in by_name:
                 raise RecordError(f"no column {name!r} for {field}; the columns are {list_names(values)}")
-            self._named[field] = by_name[_normalize(name)]
+            self._named[field] = name and by_name[_normalize(name)]
         self._by_name = {key: name for key, name in by_name.items() if name not in self._named.values()}
 
     def list_ignored(self) -> list[str]:
@@ -118,6 +120,12 @@ class FeedbackRow:
             return Reward(prompt, completion, self._take_label())
         if self._find("reward"):
             return Reward(prompt, completion, self._take_reward())
+        for name in () if "reward" in self._named else self.list_ignored():
+            if _RATING.fullmatch(str(self._values[name]).strip()) and not _IDENTIFIER.search(name):
+                raise RecordError(
+                    f"{name} = {shown(self._values[name])}: may rate the completion, which would count as ideal; "
+                    f"import with --column reward={name}, or with --column reward= if no column is a rating"
+                )
         return Demonstration(prompt, completion)
 
     def _read_comparison(self) -> Preference:

@@ -154,6 +154,15 @@ def test_a_folder_of_parquet_shards(store, tmp_path) -> None:
     assert list_contents(store) == [PAIR] and "test-00000-of-00001.parquet, row 2: chosen" in counts.first_bad
 
 
+def test_a_completion_whose_rating_may_be_ignored_is_not_stored_as_ideal(store, tmp_path) -> None:
+    file = write(tmp_path / "a.csv", "id,prompt,response,helpfulness\n1,Sum?,3,0\n")
+    with pytest.raises(FeedbackError, match="row 2: helpfulness = .*--column reward=helpfulness"):
+        import_file(store, file, Provenance())
+    assert not list_contents(store)
+    import_file(store, file, Provenance(), layout=Layout(columns={"reward": ""}))
+    assert list_contents(store) == [Demonstration("Sum?", "3")]
+
+
 def test_a_pipe_is_read_whole(store, tmp_path) -> None:
     os.mkfifo(tmp_path / "pipe")
     writer = threading.Thread(target=write, args=(tmp_path / "pipe", ROW), daemon=True)
