@@ -4,6 +4,7 @@
 
 QUESTIONS has JSON lines with `question`, `sql` and `database`. Repairs need the model of a RUN to judge them. A query
 that differs only in the case or padding of a text is listed separately: it asked for a spelling that no cell has.
+So is one that compares a column with placeholders as text.
 The exit code is 1 if more than `MAX_CHANGED` others change.
 """
 
@@ -42,12 +43,14 @@ def fold_texts(schema: Schema, sql: str) -> str:
 
 
 def classify(schema: Schema, gold: str, answer: str) -> str:
-    """Return `same`, `respelled` or `changed`."""
+    """Return `same`, `respelled`, `converted` or `changed`."""
     try:
         if run_query(schema, answer).rows == run_expected(schema, gold):
             return "same"
     except SqlError:
         return "changed"
+    if "NULLIF(" in answer and "NULLIF(" not in gold.upper():
+        return "converted"
     return "respelled" if fold_texts(schema, gold) == fold_texts(schema, answer) else "changed"
 
 

@@ -301,6 +301,18 @@ def test_a_row_of_units_is_rejected_unlike_negative_amounts(tmp_path):
     )
 
 
+def test_a_formula_without_a_value_is_rejected_unless_its_column_is_excluded(tmp_path):
+    import openpyxl
+
+    workbook = openpyxl.Workbook()
+    for row in (["net", "gross"], [10, 12], [20, "=A3*1.2"]):
+        workbook.active.append(row)
+    workbook.save(tmp_path / "bills.xlsx")
+    with pytest.raises(DataError, match="column 'gross', row 3: the formula has no saved value"):
+        load_schema(tmp_path)
+    assert load_schema(tmp_path, Reading(exclude=("bills.gross",))).tables["bills"].size == 2
+
+
 def test_totals_are_recognized_after_an_empty_id(tmp_path):
     with pytest.raises(DataError, match=r"totals\.csv, row 4.*counted twice"):
         load_schema(write_folder(tmp_path, {"totals.csv": "id,item,amount|1,a,5|2,b,7|,Total,12"}))

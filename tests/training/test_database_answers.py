@@ -183,6 +183,12 @@ def test_the_copy_has_indexes_and_lists_what_it_omits(typed):
 
 
 @pytest.mark.integration
+def test_a_view_of_a_hidden_column_is_left_out(typed):
+    schema = load_schema(typed, Reading(exclude=("orders.handling",)))
+    assert "late" not in schema.tables and "reads a hidden column): 'late'" in str(schema.notes)
+
+
+@pytest.mark.integration
 def test_a_released_copy_gets_its_types_from_the_server(typed, tmp_path):
     schema = load_schema(typed)
     file = shutil.copy(schema.file, tmp_path / "old.sqlite")

@@ -58,6 +58,12 @@ WHEN relkind = 'f' THEN 'foreign tables; create a view of each'
 WHEN NOT has_any_column_privilege(c.oid, 'SELECT') THEN 'the role needs GRANT SELECT' END
 FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace WHERE relkind IN ('r', 'p', 'v', 'm', 'f')
 AND NOT relispartition AND nspname !~ '^(pg_|information_schema$)' ORDER BY 1"""
+_VIEW_INPUTS = """
+SELECT DISTINCT v.relname, t.relname, attname FROM pg_rewrite r JOIN pg_class v ON v.oid = ev_class
+JOIN pg_depend ON classid = 'pg_rewrite'::regclass AND objid = r.oid AND refclassid = 'pg_class'::regclass
+JOIN pg_class t ON t.oid = refobjid JOIN pg_attribute ON attrelid = t.oid AND refobjsubid IN (0, attnum)
+WHERE v.relkind IN ('v', 'm') AND t.oid <> v.oid AND attnum > 0
+AND v.relnamespace NOT IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace)"""
 _OTHER_SCHEMAS = """
 SELECT DISTINCT table_schema FROM information_schema.tables
 WHERE table_schema <> ALL(current_schemas(true)) AND table_schema <> 'information_schema' ORDER BY 1"""
@@ -117,6 +123,9 @@ def copy_server(url: str, target: sqlite3.Connection, reading: Reading) -> dict[
     values = {}
     with _connect(url, SNAPSHOT_SECONDS) as connection:
         tables = _describe_tables(connection, reading)
+        if views := sorted(_find_revealing_views(connection, reading) & tables.keys()):
+            notes.append(f"Left out (reads a hidden column): {list_names(views, 10)}")
+            tables = {table: entry for table, entry in tables.items() if table not in views}
         notes += _list_omitted(connection)
         keys = _read_keys(connection, tables, reading)
         graph = nx.DiGraph((parent, child) for child, _, parent, _ in keys if parent)
@@ -153,6 +162,17 @@ def _describe_tables(connection: Any, reading: Reading) -> dict[str, Any]:
         entry["columns"][column] = declared, form.format(quote(column))
         entry["types"][column] = kind
     return tables
+
+
+def _find_revealing_views(connection: Any, reading: Reading) -> set[str]:
+    """Return the views that read an excluded or secret column, directly or through other views."""
+    graph = nx.DiGraph()
+    direct = set()
+    for view, table, column in connection.execute(_VIEW_INPUTS):
+        graph.add_edge(table, view)
+        if reading.excludes(table, column) or reading.is_secret(table, column):
+            direct.add(view)
+    return direct.union(*(nx.descendants(graph, view) for view in direct))
 
 
 def _list_omitted(connection: Any) -> Iterator[str]:

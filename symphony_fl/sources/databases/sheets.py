@@ -14,6 +14,7 @@ from symphony_fl.data.errors import DataError
 from symphony_fl.data.formats import get_format, read_records
 from symphony_fl.data.names import list_names
 from symphony_fl.data.tables import Table, read_table
+from symphony_fl.data.workbook_cells import TypedCell
 from symphony_fl.learning.executors.sql_catalogue import quote
 from symphony_fl.sources.databases.cells import MISSING, SheetColumn
 from symphony_fl.sources.databases.names import list_forms, spell_name, strip_affixes
@@ -89,6 +90,8 @@ def copy_sheets(files: Sequence[Path], target: sqlite3.Connection, reading: Read
         location = f"{file.name}, sheet {sheet!r}" if sheet else file.name
         for number, reason in table.skipped:  # counts and sums would be wrong without the row
             raise DataError(f"{location}, row {number}: {reason}")
+        if table.notes and get_format(file) == "XLSX":
+            _check_formulas(file, sheet, name, location, reading)
         if table:
             notes += table.notes
             _check_rows(table, location)
@@ -96,6 +99,18 @@ def copy_sheets(files: Sequence[Path], target: sqlite3.Connection, reading: Read
         else:
             notes.append(f"Left out (no rows): {location}")
     return {"notes": notes}
+
+
+def _check_formulas(file: Path, sheet: str, name: str, location: str, reading: Reading) -> None:
+    """Raise DataError for a formula without a saved value, which sums would skip."""
+    for number, row in read_records(file, [], sheet=sheet, keep_empty=True):
+        for header, cell in row.items() if isinstance(row, dict) else ():
+            is_formula = isinstance(cell, TypedCell) and str(cell.value).startswith("=")
+            if is_formula and not reading.excludes(name, header):
+                raise DataError(
+                    f"{location}, column {header!r}, row {number}: the formula has no saved value; "
+                    "recalculate and save the workbook"
+                )
 
 
 def _check_rows(table: Table, location: str) -> None:
