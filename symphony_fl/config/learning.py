@@ -399,7 +399,7 @@ class VotesOptions(ComponentOptions):
     )
     balance: float = option(
         1.0,
-        "largest shift of a label's log-probability towards equal use of the labels; 0: none",
+        "largest shift of a label's log-probability towards its share in the labelled rows; 0: none",
         low=0,
         high=100,
     )

@@ -123,6 +123,25 @@ def test_balance_corrects_a_biased_solver_but_invents_no_label_for_a_skewed_agen
     assert count(skewed, 1) == ["a"] * 15 and set(count(skewed, 100)) == set("abc")
 
 
+def test_votes_keep_a_rare_label_rare(plan, write_tickets, monkeypatch):
+    rows = write_tickets("rare.csv", [1, 4, *range(0, 102, 3)])  # with the added rows, a tenth is `money`
+    unlabelled, test = write_tickets("more.csv", range(200, 260)), write_tickets("test.csv", [300, 301])
+    options = "selfplay.confidence=0", "selfplay.warmup=0", "tasks.validation=0", "agents=1"
+    learner = build_learner(plan(rows, *options, unlabelled=unlabelled, test=test))
+    monkeypatch.setattr("symphony_fl.sources.rows.votes.pool_votes", lambda *arguments: None)
+
+    def count_rare(margins):
+        scores = torch.tensor([[0.0, margin] for margin in margins])
+        monkeypatch.setattr("symphony_fl.sources.rows.votes.score_labels", lambda *arguments: scores)
+        proposer = replace(learner.proposer, pool=len(margins), wanted=20)
+        return [task.answer for task in proposer.propose(learner.gradient, 1, Meter())[0]].count("money")
+
+    assert (
+        count_rare([-1.0, -6.0, -6.0, -6.0] * 10) == 0
+    )  # a shift towards equal use would turn the close votes
+    assert count_rare([-20.0, 20.0] * 20) == 2
+
+
 def test_similar_rows_pool_their_votes_unless_words_are_unrelated_to_them():
     rng, labels = np.random.default_rng(0), ["a", "b", "c"]
     truth = np.arange(300) % 3

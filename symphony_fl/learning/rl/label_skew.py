@@ -29,7 +29,7 @@ def estimate_prior(counts: Sequence[int]) -> np.ndarray:
     """Return the labels' probabilities. A label without rows may be any other agent's, and gets the mean count."""
     counts_L = np.array(counts, dtype=float)
     counts_L[counts_L == 0] = counts_L.sum() / max(1, np.count_nonzero(counts_L)) or 1.0
-    return counts_L / float(counts_L.sum())
+    return np.asarray(counts_L / counts_L.sum())
 
 
 def compute_offsets(labels: Sequence[Sequence[int]], counts: Sequence[int], pooled: Sequence[int]) -> Offsets:

@@ -3,11 +3,12 @@
 The inputs are real, so they bring information that the model lacks. Each round the solver votes on a fresh pool.
 
 With `labels`, a vote is the solver's distribution over them. A solver that has seen few rows favours some labels, and
-training on its votes would deepen that. So each label's log-probability is shifted towards equal use, by Sinkhorn
+training on its votes would deepen that. So each label's log-probability is shifted towards its share, by Sinkhorn
 steps as in Asano et al., "Self-labelling via simultaneous clustering and representation learning", arXiv 1911.05371.
-Departure: the shift is bounded, because an agent's true shares may be far from equal. It then decides close votes, and
-cannot create a label that the agent's rows lack. Similar rows then pool their votes (`vote_clusters.py`), and the
-labels take turns to contribute their most confident rows.
+Departures: the shares are those of the labelled rows instead of equal ones, so that a rare label stays rare. And the
+shift is bounded, because an agent's true shares may be far from these. It then decides close votes, and cannot create
+a label that the agent's rows lack. Similar rows then pool their votes (`vote_clusters.py`), and each label contributes
+its most confident rows in proportion to its share.
 
 Without `labels`, a vote is the most frequent of several sampled answers.
 """
@@ -17,7 +18,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from itertools import chain, zip_longest
 from os.path import commonprefix
 
 import numpy as np
@@ -26,6 +26,7 @@ import torch
 from symphony_fl.learning.prompts.targets import format_target
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.batches import Scored, encoded
+from symphony_fl.learning.rl.label_skew import estimate_prior
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.shared_prompts import capture_logits
 from symphony_fl.learning.skills import Task
@@ -35,6 +36,7 @@ from symphony_fl.sources.rows.vote_clusters import pool_votes
 UNSURE = "unsure"  # the reason recorded for a rejected vote
 _SINKHORN_STEPS = 20
 _VOTE_TEMPERATURE = 2.0  # a solver that has memorized a few rows is overconfident
+_PRIOR_ROWS = 2  # added to each label's count, since a few labelled rows say little about its share
 _ROWS_PER_PASS = 64
 _CONTEXT_ROWS = 512  # that shape the clusters besides the pool; the solver does not read them
 _STREAM = 0x564F5445  # separates this random stream from others of the same seed
@@ -64,10 +66,11 @@ class VoteProposer:
     def propose(self, gradient: PolicyGradient, round: int, meter: Meter) -> tuple[list[Task], list[Scored]]:
         """Pseudo-label a pool of unlabelled rows, and return up to `wanted` confident ones, shuffled, and no rollouts.
 
-        The labels take turns to contribute their most confident rows. The first `warmup` rounds return none.
+        The labels contribute their most confident rows by their shares. The first `warmup` rounds return none.
         """
         rng = np.random.default_rng([self.seed, _STREAM, round])
         queues: dict[tuple[str, int], list[Task]] = {}
+        turns: dict[tuple[str, int], float] = {}  # of each label, where equal shares give 1
         for skill in self.skills if round > self.warmup else ():
             drawn = skill.draw_unlabelled(rng, self.pool + _CONTEXT_ROWS * bool(skill.labels))
             tasks = gradient.readable(drawn[: self.pool], meter)
@@ -77,7 +80,10 @@ class VoteProposer:
                 if skill.labels:
                     scores_NL = score_labels(gradient, tasks, skill.labels)
                     texts = [task.prompt for task in (*tasks, *drawn[self.pool :])]
-                    votes = choose_labels(scores_NL, skill.labels, self.balance, texts)
+                    counts = [count and count + _PRIOR_ROWS for count in skill.pooled_counts]
+                    turns_L = (estimate_prior(counts) * len(counts)).round(9).tolist()
+                    turns |= {(skill.name, level): one for level, one in enumerate(turns_L, start=1)}
+                    votes = choose_labels(scores_NL, skill.labels, self.balance, texts, turns_L)
                 else:
                     votes = _vote_by_samples(gradient, skill, tasks, int(rng.integers(2**31)))
             for task, (answer, confidence) in sorted(
@@ -88,7 +94,12 @@ class VoteProposer:
                 if is_sure:
                     labelled = _add_answer(skill, task, answer)
                     queues.setdefault((skill.name, labelled.difficulty), []).append(labelled)
-        chosen = [task for task in chain(*zip_longest(*queues.values())) if task][: self.wanted]
+        ranked = [
+            (rank / turns.get(key, 1.0), task)
+            for key, queue in queues.items()
+            for rank, task in enumerate(queue, start=1)
+        ]
+        chosen = [task for _, task in sorted(ranked, key=lambda pair: pair[0])[: self.wanted]]
         return [chosen[index] for index in rng.permutation(len(chosen))], []
 
 
@@ -135,28 +146,34 @@ def score_labels(gradient: PolicyGradient, tasks: Sequence[Task], labels: Sequen
 
 
 def choose_labels(
-    scores_NL: torch.Tensor, labels: Sequence[str], balance: float, texts: Sequence[str] = ()
+    scores_NL: torch.Tensor,
+    labels: Sequence[str],
+    balance: float,
+    texts: Sequence[str] = (),
+    weights: Sequence[float] = (),
 ) -> list[tuple[str, float]]:
-    """Return each row's label and its probability, after shifts of at most `balance` towards equal use.
+    """Return each row's label and its probability, after shifts of at most `balance` towards its share.
 
-    With `texts`, those of the N rows followed by others of the agent, similar rows pool their votes.
+    The shares follow the labels' `weights`, and are equal by default. With `texts`, those of the N rows followed by
+    others of the agent, similar rows pool their votes.
     """
-    votes_NL = _balance_votes(scores_NL / _VOTE_TEMPERATURE, balance)
+    prior_L = torch.tensor(weights or [1.0] * len(labels)) / (sum(weights) or len(labels))
+    votes_NL = _balance_votes(scores_NL / _VOTE_TEMPERATURE, prior_L, balance)
     if texts and (pooled_NL := pool_votes(texts, votes_NL.double().numpy())) is not None:
         # A mean of many votes is not overconfident.
-        votes_NL = _VOTE_TEMPERATURE * _balance_votes(torch.from_numpy(pooled_NL), balance)
+        votes_NL = _VOTE_TEMPERATURE * _balance_votes(torch.from_numpy(pooled_NL), prior_L, balance)
     confidence_N, label_N = votes_NL.softmax(dim=1).max(dim=1)
     return [
         (labels[label], value) for label, value in zip(label_N.tolist(), confidence_N.tolist(), strict=True)
     ]
 
 
-def _balance_votes(logits_NL: torch.Tensor, bound: float) -> torch.Tensor:
-    """Return log-probabilities, with each label's shifted by at most `bound` towards equal use."""
+def _balance_votes(logits_NL: torch.Tensor, prior_L: torch.Tensor, bound: float) -> torch.Tensor:
+    """Return log-probabilities, with each label's shifted by at most `bound` towards its share in `prior_L`."""
     shift_L = torch.zeros(logits_NL.shape[1])
     for _ in range(_SINKHORN_STEPS):
         shares_L = (logits_NL + shift_L).softmax(dim=1).mean(dim=0)
-        shift_L = (shift_L - (len(shift_L) * shares_L).log()).clamp(-bound, bound)
+        shift_L = (shift_L - (shares_L / prior_L).log()).clamp(-bound, bound)
     return (logits_NL + shift_L).log_softmax(dim=1)
 
 
