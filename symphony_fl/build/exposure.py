@@ -19,7 +19,7 @@ LISTED_PAIRS = 3
 
 
 def check_units(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
-    """Warn if this machine's units are exposed more than planned, or do not match the plan. Raises SkillError."""
+    """Raise SkillError if this machine's units would be exposed more than planned, and warn of other mismatches."""
     rows = recipe.tasks.rows[0]
     is_divided = len(set(rows.files)) >= recipe.places if rows.files else rows.partition != "none"
     if not (is_divided or recipe.places == 1 or recipe.autonomous or skill.source != rows.source):
@@ -31,9 +31,14 @@ def check_units(recipe: Recipe, skill: PromptAnswer, report: Report) -> None:
         raise SkillError(
             f"{skill.path}: every row is also in the test data, which is public; give separate rows"
         )
+    _check_test_units(skill, shares)
+    for overlap in _describe_overlap(recipe, shares):
+        if skill.privacy_unit:
+            raise SkillError(f"privacy: {overlap}")
+        report(f"warning: {overlap}")  # equal rows may be different people's, and then each is protected
     for warning in (
         *_describe_counts(recipe, shares),
-        *_describe_spending(recipe, shares),
+        *_describe_spending(recipe),
         *_describe_names(skill, shares),
         *_describe_unlisted_labels(skill),
     ):
@@ -56,23 +61,31 @@ def _describe_counts(recipe: Recipe, shares: Sequence[Sequence[Unit]]) -> Iterat
         )
 
 
-def _describe_spending(recipe: Recipe, shares: Sequence[Sequence[Unit]]) -> Iterator[str]:
-    """Yield warnings about steps beyond the budget, and about units on which several agents spend."""
+def _plan_steps(recipe: Recipe) -> Steps:
+    """Return the noisy steps of one agent in the whole run."""
+    return Steps(recipe.privacy.noise, compute_rate(recipe), recipe.rounds * recipe.learner.steps)
+
+
+def _describe_spending(recipe: Recipe) -> Iterator[str]:
+    """Yield a warning about steps beyond the budget."""
     options = recipe.privacy
-    steps = Steps(options.noise, compute_rate(recipe), recipe.rounds * recipe.learner.steps)
-    plan = compute_plan_cost(recipe)
-    needed = compute_total_epsilon([steps], [plan], options.delta)
+    needed = compute_total_epsilon([_plan_steps(recipe)], [compute_plan_cost(recipe)], options.delta)
     if needed > options.epsilon:
         yield (
             f"{recipe.rounds} rounds would spend epsilon {needed:.3g}; agents stop training at "
             f"{options.epsilon:g}, and then only receive"
         )
+
+
+def _describe_overlap(recipe: Recipe, shares: Sequence[Sequence[Unit]]) -> Iterator[str]:
+    """Yield the problem if several agents spend on one unit."""
+    options = recipe.privacy
     holders = Counter(name for units in shares for name in {unit.name for unit in units})
     most = max(holders.values())
     if most > 1:
         repeated = sum(count > 1 for count in holders.values())
-        plans = [plan] if options.unit else [plan] * most  # a plan counts a named unit once
-        total = compute_total_epsilon([steps] * most, plans, options.delta)
+        plans = [compute_plan_cost(recipe)] * (1 if options.unit else most)  # a plan counts a named unit once
+        total = compute_total_epsilon([_plan_steps(recipe)] * most, plans, options.delta)
         noun = options.unit or "row"
         yield (
             f"{repeated:,} of {len(holders):,} units are in up to {most} files, whose agents together spend epsilon "
@@ -81,7 +94,7 @@ def _describe_spending(recipe: Recipe, shares: Sequence[Sequence[Unit]]) -> Iter
 
 
 def _describe_names(skill: PromptAnswer, shares: Sequence[Sequence[Unit]]) -> Iterator[str]:
-    """Yield warnings about units that may have several names, or that also have test rows."""
+    """Yield warnings about units that may have several names."""
     if not (column := skill.privacy_unit):
         return
     names = [unit.name for units in shares for unit in units]
@@ -91,10 +104,18 @@ def _describe_names(skill: PromptAnswer, shares: Sequence[Sequence[Unit]]) -> It
             f"similar values of {column!r} count as separate units ({len(pairs):,} pairs: {listed}). If they are one, "
             "use one spelling, or it is protected less"
         )
-    if (test := skill.load_test()) is not None:
-        tested = {read_name(example.columns, column) for example in test.examples}
-        if both := tested.intersection(names):
-            yield f"{len(both):,} units also have rows in {skill.test}, which are public; remove them from it"
+
+
+def _check_test_units(skill: PromptAnswer, shares: Sequence[Sequence[Unit]]) -> None:
+    """Raise SkillError if a protected unit also has test rows, which get no protection."""
+    if not (column := skill.privacy_unit) or (test := skill.load_test()) is None:
+        return
+    protected = {unit.name for units in shares for unit in units}
+    if rows := [i for i, row in enumerate(test.examples) if read_name(row.columns, column) in protected]:
+        raise SkillError(
+            f"{skill.test}: its rows are public, but {len(rows):,} of them, such as {test.examples.locate(rows[0])}, "
+            f"belong to a {column!r} of the protected data; remove them from it"
+        )
 
 
 def _describe_unlisted_labels(skill: PromptAnswer) -> Iterator[str]:

@@ -218,18 +218,32 @@ def test_the_path_of_a_protected_table_is_no_digest(tmp_path, monkeypatch):
 
 def test_spellings_of_a_unit_merge_or_get_a_warning(plan, public, tmp_path):
     merged = ["Ann Lee", "ann  lee", "Zoé", "Zoe\u0301", "007", "7.0"]
-    rows = [PUBLIC[0] | {"patient": name, "text": name} for name in (*merged, "Lee, Ann", "Zoe", "x")]
+    rows = [PUBLIC[0] | {"patient": name, "text": name} for name in (*merged, "Lee, Ann", "Zoe", "y")]
     recipe = plan(save_rows(tmp_path / "rows.csv", rows), *PATIENTS, "agents=1", test=public)
     units = build_row_skill(recipe, recipe.tasks.rows[0]).list_units()
     assert [unit.indices for unit in units] == [[0, 1], [2, 3], [4, 5], [6], [7], [8]]
-    warnings = read_warnings(recipe)
-    assert "'ann lee' and 'lee, ann'; 'zoé' and 'zoe'" in warnings and "1 units also have rows in" in warnings
+    assert "'ann lee' and 'lee, ann'; 'zoé' and 'zoe'" in read_warnings(recipe)
 
 
-@pytest.mark.parametrize("overrides", [PRIVATE, PATIENTS])
-def test_units_in_several_files_get_a_warning_with_their_total(plan, public, tmp_path, overrides):
+def test_a_unit_with_public_rows_is_rejected(plan, public, tmp_path):
+    rows = [*invent_visits(9), PUBLIC[0] | {"text": "another visit"}]
+    recipe = plan(save_rows(tmp_path / "rows.csv", rows), *PATIENTS, "agents=1", test=public)
+    with pytest.raises(
+        sf.RecipeError, match="public.csv: its rows are public, .* row 2, belong to a 'patient'"
+    ):
+        read_warnings(recipe)
+
+
+def test_a_unit_in_several_files_is_rejected(plan, public, tmp_path):
+    files = [save_rows(tmp_path / f"{name}.csv", invent_visits(40)) for name in "ab"]
+    recipe = plan(files, *PATIENTS, test=public)
+    with pytest.raises(sf.RecipeError, match="40 of 40 units .* not 8; keep each patient in one file"):
+        read_warnings(recipe)
+
+
+def test_equal_rows_in_several_files_get_a_warning_with_their_total(plan, public, tmp_path):
     files = [save_rows(tmp_path / f"{name}.csv", invent_visits(400)) for name in "abcd"]
-    recipe = plan(files, *overrides, "rounds=24", test=public)
+    recipe = plan(files, *PRIVATE, "rounds=24", test=public)
     total = re.search(r"400 of 400 units are in up to 4 files.* epsilon ([\d.]+) on", read_warnings(recipe))
     assert 16 < float(total[1]) < 19
 
