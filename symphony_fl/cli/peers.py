@@ -172,8 +172,8 @@ def join_run(
         raise EdgeError(
             "--join: a network's device serves many runs, so it takes --data NAME=PATH and no --yes"
         )
-    if not ((own := bind("task")).data or own.env):
-        raise EdgeError("--data: is required; name your own file, database or folder")
+    if not ((own := bind("task")).data or own.env or own.tools):
+        raise EdgeError("--data: is required; name your own file, database or folder, or --tools or --env")
     device = _prepare_device(replace(device, number=invitation.number), needs)
     folder = symphony_folder() / "runs" / f"{_check_name(invitation.name)}-member-{invitation.number}"
     if (folder / MEMBER).is_file() and (member := read_member(folder)).invitation == str(invitation):
@@ -353,7 +353,9 @@ def _agree_on_labels(local: Recipe, *, has_started: bool, yes: bool) -> list[str
             f"Your data adds the labels {', '.join(map(repr, labels))}. To keep one private, remove its rows."
         )
         for line in shared_task.describe_label_mismatch(local, labels):
-            _say(line)
+            if yes:
+                raise EdgeError(f"{rows.source}: {line}. To add a label as it is, pass --label NAME=NAME")
+            _say(f"warning: {line}")
         _confirm("Share these names with all members?", yes=yes)
     return labels
 

@@ -38,7 +38,7 @@ MAX_TYPO_ROWS = 2
 _OWN_INPUTS = ("test", "unlabelled", "questions", "writer")
 _CELLS = {
     "invented": "made-up ones under your schema; the members can learn only the schema and any --questions",
-    "real": "the real ones of your database, whose values the members can learn",
+    "real": "the real ones of your database or tools, whose values the members can learn",
 }
 
 
@@ -201,16 +201,19 @@ def count_own_labels(local: Recipe) -> Counter[str]:
 
 
 def describe_label_mismatch(local: Recipe, new_labels: list[str]) -> list[str]:
-    """Return warnings if the owner's `new_labels` resemble those of the task, or if it has none of the task's."""
+    """Return the problem if the owner's `new_labels` resemble those of the task, or if it has none of the task's.
+
+    Labels that the owner has named with `--label` are meant to be new.
+    """
     known = local.tasks.rows[0].labels
+    named = {fold_label(pair.partition("=")[2].strip()) for pair in local.tasks.rows[0].label_map}
+    new_labels = [label for label in new_labels if fold_label(label) not in named]
     if similar := find_respellings(new_labels, known):
         flags = shlex.join(word for pair in similar.items() for word in ("--label", "=".join(pair)))
-        return [
-            f"warning: your labels {list_names(similar)} resemble others; to merge them, add {printable(flags)}"
-        ]
+        return [f"your labels {list_names(similar)} resemble others; to merge them, add {printable(flags)}"]
     if new_labels and set(map(fold_label, known)).isdisjoint(map(fold_label, count_own_labels(local))):
         return [
-            f"warning: your data has none of the task's labels; if {list_names(new_labels)} stand for them, "
+            f"your data has none of the task's labels; if {list_names(new_labels)} stand for them, "
             "add --label YOURS=THEIRS for each"
         ]
     return []

@@ -96,6 +96,8 @@ def lobby(task, open_endpoint):
         ),
         ("--data spell.csv", "y\nn\n", "add --label la-te=late --label mony=money"),
         ("--data numbers.csv", "y\nn\n", "none of the task's labels; if '0', '1' stand"),
+        ("--yes --data spell.csv", None, "--label mony=money. To add a label as it is"),
+        ("--yes --data numbers.csv --label 0=0", None, "none of the task's labels; if '1' stand"),
         ("--data numbers.csv --label 2=late", "y\nn\n", "'2=late' matches no row"),
         ("--yes --data numbers.csv --label 0", None, "must be FROM=TO"),
         ("--yes --data long.csv", None, "cannot add the answer"),
@@ -115,6 +117,14 @@ def test_nothing_is_shared_without_consent_and_usable_data(
         == 2
     )
     assert message in "".join(capsys.readouterr()) and not lobby.lines
+
+
+def test_a_label_that_its_owner_names_is_no_mismatch(task):
+    recipe, bindings = shared_task.plan_shared_task(task, print)
+    own = replace(bindings, data={"mine": write_rows("spell.csv", "mony")}, label_map={"mine": ["mony=mony"]})
+    local = shared_task.bind_recipe(recipe, own)
+    assert shared_task.find_new_labels(local) == ["mony"]
+    assert not shared_task.describe_label_mismatch(local, ["mony"])
 
 
 def test_a_large_file_gets_a_note_before_the_consent(lobby, capsys):
@@ -137,6 +147,17 @@ def test_yes_is_no_consent_to_real_cells(folder, chat_model, open_endpoint, monk
         assert main([*command, option]) == 2
         shown, error = capsys.readouterr()
         assert "the real ones of your database" in shown and message in error
+
+
+def test_a_member_joins_with_tools_alone(folder, chat_model, open_endpoint, monkeypatch, capsys):
+    (folder / "bell.py").write_text('def ring():\n    """Ring."""')
+    request = TrainRequest([], chat_model, 2, rows={"tools": [str(folder / "bell.py")]})
+    lobby = Lobby(KEY, "run", shared_task.plan_shared_task(request, print)[0], print)
+    (invitation,) = lobby.serve(*open_endpoint("founder"))
+    monkeypatch.setattr(sys, "stdin", io.StringIO())
+    assert main(["up", "--join", f"peers.{invitation}", "--device", "d", *LOCAL, "--tools", "bell.py"]) == 2
+    shown, error = capsys.readouterr()
+    assert "made-up ones under your schema" in shown and "add --yes" in error
 
 
 def test_the_lobby_bounds_labels_and_admits_each_invitation_once(lobby, open_endpoint):
