@@ -2,7 +2,7 @@
 #     docker build -t symphony-fl . && docker run --rm -it --shm-size 1g symphony-fl
 # Any other command: docker run --rm -it --shm-size 1g symphony-fl symphony run smoke
 # Images for devices and servers are in deploy/.
-FROM python:3.11-slim
+FROM python:3.14-slim
 RUN apt-get update && apt-get install --yes --no-install-recommends make && rm -rf /var/lib/apt/lists/*
 RUN useradd --create-home symphony && install -d -o symphony /home/symphony/symphony-fl
 USER symphony

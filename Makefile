@@ -1,5 +1,5 @@
-# Each target installs its own requirements. Only Python 3.11, 3.12 or 3.13 is needed: make PYTHON=python3.13 run
-# Without a GPU, the CPU build of torch is installed. To choose a build: make TORCH="torch==2.13.0+cu130" run
+# Each target installs its own requirements. Only Python 3.14 is needed. To name it: make PYTHON=/path/to/python3.14 run
+# Without a GPU, the CPU build of torch is installed. To choose a build: make TORCH="torch==2.16.0+cu132" run
 export PYTHON TORCH
 VENV := .venv
 BIN := $(VENV)/bin
@@ -14,7 +14,7 @@ unexport PYTHONDONTWRITEBYTECODE
 WORKERS := 3
 PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist loadfile --no-loadscope-reorder --durations 20
 
-.PHONY: install run demo test-programs test test-integration test-slow test-all style lint docs scorecard dashboard interpreters constraints audit clean
+.PHONY: install run demo test-programs test test-integration test-slow test-all style lint docs scorecard dashboard constraints audit clean
 
 run: $(RUNTIME)  ## train four agents with the default recipe
 	$(BIN)/symphony run default
@@ -62,11 +62,9 @@ scorecard: $(RUNTIME)  ## run the jobs of docs/scorecard.md that have no record;
 dashboard: $(RUNTIME)  ## open the MLflow UI
 	$(BIN)/symphony dashboard
 
-interpreters:  ## run the smoke recipe on each other installed Python version
-	bash scripts/smoke_interpreters.sh
-
 constraints: $(READY)  ## pin exact versions with hashes after changing dependencies
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python scripts/constraints.py
+	$(BIN)/uv pip compile pyproject.toml --extra dev --universal --upgrade --generate-hashes --no-annotate --quiet \
+		--custom-compile-command "make constraints" --output-file constraints.txt
 
 audit: $(READY)  ## check the pinned versions for known vulnerabilities; needs the network
 	$(BIN)/python -m pip install --quiet "pip-audit>=2.9,<3"

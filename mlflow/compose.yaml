@@ -16,7 +16,7 @@ services:
   server:
     build:
       dockerfile_inline: |
-        FROM python:3.11-slim
+        FROM python:3.14-slim
         RUN pip install --no-cache-dir "mlflow>=3.10,<4" psycopg2-binary
     command:
       - /bin/sh

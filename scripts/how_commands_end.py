@@ -174,7 +174,7 @@ class Command:
                 ours = process in self.family or process.environ().get(MARK) == self.mark
                 if ours and process.is_running() and process.status() != psutil.STATUS_ZOMBIE:
                     yield process
-            except (psutil.NoSuchProcess, psutil.AccessDenied):
+            except psutil.NoSuchProcess, psutil.AccessDenied:
                 continue
 
     def _processes(self) -> list[str]:

@@ -6,7 +6,7 @@ set -euo pipefail
 venv=$1
 extras=${2:+[$2]}
 root=$(cd "$(dirname "$0")/.." && pwd)
-torch=torch==2.13.0
+torch=torch==2.16.0
 
 run_pip() { "$venv/bin/python" -m pip --disable-pip-version-check "$@"; }
 install() { "$venv/bin/uv" pip install --python "$venv/bin/python" "$@"; }
@@ -27,29 +27,20 @@ install_torch() {
   fi
 }
 
-# By default pyenv builds Python without profile-guided optimization, which slows the tests. For them, prefer the
-# distribution's build of the same minor version, if it can create virtual environments.
-choose_python() {
-  local describe='import ensurepip, sys; print(sys.version_info[:2])'
-  local is_unoptimized='import sys, sysconfig
-sys.exit("--enable-optimizations" in (sysconfig.get_config_var("CONFIG_ARGS") or "") or "pyenv" not in sys.base_prefix)'
-  if [ "$extras" = "[dev]" ] && [ "$(uname)" = Linux ] && python3 -c "$is_unoptimized" &&
-    [ "$(/usr/bin/python3 -c "$describe" 2>/dev/null)" = "$(python3 -c "$describe")" ]; then
-    echo /usr/bin/python3
-  else
-    echo python3
-  fi
-}
+version=$(cat "$root/.python-version")
+has_version() { [ "$("$1" -c 'import sys; print("%d.%d" % sys.version_info[:2])' 2>/dev/null)" = "$version" ]; }
 
 if [ ! -x "$venv/bin/python" ]; then
-  python=${PYTHON:-$(choose_python)}
+  python=${PYTHON:-python$version}
+  if ! has_version "$python"; then
+    echo "Python $version is required, and $python is missing or has another version. Name it: make PYTHON=/path/to/python$version" >&2
+    exit 1
+  fi
   echo "Creating $venv with $python"
-  "$python" - <<'CHECK'
-import sys
-if not (3, 11) <= sys.version_info[:2] <= (3, 13):
-    sys.exit("Python %d.%d is not supported. Use 3.11, 3.12 or 3.13: make PYTHON=python3.12" % sys.version_info[:2])
-CHECK
   "$python" -m venv "$venv"
+elif ! has_version "$venv/bin/python"; then
+  echo "$venv does not use Python $version. Run make clean, and try again." >&2
+  exit 1
 fi
 [ -x "$venv/bin/uv" ] || run_pip install --quiet "uv>=0.9,<1"
 

@@ -119,7 +119,7 @@ class AsyncGossip:
         self._resume(dispatcher)
         try:
             self._run_jobs(dispatcher, timeout)
-        except (KeyboardInterrupt, SystemExit):
+        except KeyboardInterrupt, SystemExit:
             # a resumed run repeats no recorded job, so it would lack these bytes
             self.recorder.book_bytes(max(self.recorder.history.rounds("train"), default=0), more=True)
             raise

@@ -15,7 +15,7 @@ from flwr.cli.build import build_fab_from_disk
 from symphony_fl.launch.staging import staged
 
 PACKAGES = ("symphony_fl", "strategies", "clients", "recipes")
-IMAGE_FILES = ("Makefile", "scripts/install.sh")
+IMAGE_FILES = (".python-version", "Makefile", "scripts/install.sh")
 USER_FOLDERS = (".", "mine", "mine/clients", "scripts", "examples", "recipes", "symphony_fl/examples/data")
 PACKAGE_FOLDERS = (
     "clients",

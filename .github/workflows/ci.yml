@@ -9,13 +9,10 @@ jobs:
   test:
     runs-on: ubuntu-latest
     timeout-minutes: 90
-    strategy:
-      fail-fast: false
-      matrix: {python: ["3.11", "3.13"]}
     steps:
       - uses: actions/checkout@v4
         with: {path: symphony-fl}  # Flower rejects app folders with underscores in their names
       - uses: actions/setup-python@v5
-        with: {python-version: "${{ matrix.python }}"}
+        with: {python-version-file: symphony-fl/.python-version}
       - run: bash .ci/run
         working-directory: symphony-fl

@@ -12,6 +12,6 @@ jobs:
       - uses: actions/checkout@v4
         with: {path: symphony-fl}  # Flower rejects app folders with underscores in their names
       - uses: actions/setup-python@v5
-        with: {python-version: "3.11"}
+        with: {python-version-file: symphony-fl/.python-version}
       - run: make test-slow
         working-directory: symphony-fl

@@ -48,7 +48,7 @@ def compute_parts(folder: Path | None, key: str, count: int, compute: Callable[[
             with suppress(Timeout), FileLock(file.with_suffix(".lock"), timeout=timeout):
                 try:
                     results[part] = json.loads(file.read_bytes())
-                except (FileNotFoundError, ValueError):  # not computed, or its writer was killed
+                except FileNotFoundError, ValueError:  # not computed, or its writer was killed
                     results[part] = compute(part)
                     with suppress(OSError):  # a full disk only costs the sharing
                         file.write_text(json.dumps(results[part]))

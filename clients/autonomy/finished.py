@@ -34,7 +34,7 @@ def choose_final_adapter(agent: Agent, round: int) -> tuple[np.ndarray, list[str
             first = stored["adapter"] if stored["ending"].tolist() == ending else None
     except FileNotFoundError:
         pass
-    except (BadZipFile, EOFError, KeyError, ValueError):
+    except BadZipFile, EOFError, KeyError, ValueError:
         getLogger("flwr").warning("%s: is corrupt, so the shared adapter replaces it", path)
     if first is None:
         np.savez(file := io.BytesIO(), adapter=shared, ending=ending)

@@ -180,7 +180,7 @@ def source_digest(module: str, name: str) -> str:
     try:
         function = getattr(importlib.import_module(MODULES[module]), name)
         return hashlib.sha256(inspect.getsource(function).encode()).hexdigest()
-    except (ImportError, AttributeError, OSError, TypeError):
+    except ImportError, AttributeError, OSError, TypeError:
         return ""
 
 

@@ -6,16 +6,13 @@ import os
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Generic, TypeVar
 
 from clients.home.state_file import DamagedError
 from symphony_fl.storage.folders import write_all_atomically, write_atomically
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True)
-class Found(Generic[T]):
+class Found[T]:
     """A loaded value, its source file, the other file's corruption ("" if none), and whether both are identical."""
 
     value: T
@@ -24,7 +21,7 @@ class Found(Generic[T]):
     same: bool = False
 
 
-class ReplicatedFile(Generic[T]):
+class ReplicatedFile[T]:
     """Two copies of one file.
 
     Parameters

@@ -96,7 +96,7 @@ class Request:
             return self.gone
         try:
             return bool(select.select([self.connection], [], [], 0)[0])
-        except (OSError, ValueError):  # the connection's thread has closed it
+        except OSError, ValueError:  # the connection's thread has closed it
             return self.connection.fileno() < 0
 
 

@@ -284,7 +284,7 @@ class PeerToPeer(MailboxOnly):
         try:
             values = json.loads(self._path.read_text())
             return {int(round): [int(agent_id) for agent_id in done] for round, done in values.items()}
-        except (OSError, ValueError, AttributeError, TypeError):
+        except OSError, ValueError, AttributeError, TypeError:
             return {}
 
     def _write_delivered(self) -> None:

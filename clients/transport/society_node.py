@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import TypeVar
 
 from clients.transport.feedback_link import CONFIRM_SECONDS, FEEDBACK, STORED, FeedbackInbox, FeedbackLink
 from symphony_fl.mesh.addresses import AddressError, checked_addresses
@@ -24,7 +23,6 @@ GRACE = 5.0  # seconds to wait for a request's outcome after its deadline
 HEARTBEAT = 1.0  # seconds between heartbeats for a task in progress
 PROGRESS_RATE = 50.0  # partial answers per second, of all tasks together; receivers limit the message rate
 
-T = TypeVar("T")
 Known = Callable[[], Mapping[str, tuple[str, ...]]]
 """Returns the known addresses of every agent in the network, by did:key."""
 
@@ -120,10 +118,10 @@ class SocietyNode:
         """Start looking for new members in the registries, without waiting; see `Member.expect_agents`."""
         self._endpoint.loop.call(lambda: self._perform_actions(self._member.expect_agents(dids, time.time())))
 
-    def call(self, step: Callable[[], T]) -> T:
+    def call[T](self, step: Callable[[], T]) -> T:
         """Run a function on the endpoint's thread, where it may access the member, and return its result."""
 
-        async def run_step() -> T:
+        async def run_step[T]() -> T:
             return step()
 
         return self._endpoint.loop.wait(run_step(), GRACE)

@@ -6,7 +6,6 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 import numpy as np
 from spoken import (
@@ -38,7 +37,6 @@ DATA = Path(datasets.__file__).with_name("data")
 _COUNTED = re.compile(r"\{\} (?:o'clock|years|of us|minutes|kids)")
 _NUMERIC = re.compile(r"number|pin|code|roll|ticket|meter|dice")
 
-T = TypeVar("T")
 Piece = tuple[str, str]
 """A text and its label; what a skill is applied to stands between OPEN and CLOSE."""
 OPEN, CLOSE = "\x01", "\x02"
@@ -108,7 +106,7 @@ class Phrases:
         self._rare = sorted(rare - set(self.written))  # "pairs" is hardly ever something to reverse
         self.english = sorted({*counts, *VALUES, *often})
 
-    def pick(self, items: Sequence[T]) -> T:
+    def pick[T](self, items: Sequence[T]) -> T:
         return items[int(self.rng.integers(len(items)))]
 
     def chance(self, share: float) -> bool:

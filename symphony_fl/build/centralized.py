@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from functools import partial
-from typing import TypeVar
 
 import numpy as np
 
@@ -18,7 +17,6 @@ from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.strategy import CentralizedOptions
 
 TRAINER = 0
-Item = TypeVar("Item")
 
 _STREAM = 0x52  # separates the rollouts' RNG stream from others with the same seed
 
@@ -43,7 +41,7 @@ def parts_of(agent: int, agents: int, parts: int) -> list[int]:
     return [] if agent == TRAINER else list(range(agent - 1, parts, agents - 1))
 
 
-def dealt(tasks: Sequence[Item], part: int, parts: int) -> list[Item]:
+def dealt[Item](tasks: Sequence[Item], part: int, parts: int) -> list[Item]:
     """Split a step's tasks into `parts` contiguous batches, differing in size by at most one; return batch `part`."""
     bounds = [len(tasks) * index // parts for index in range(parts + 1)]
     return list(tasks[bounds[part] : bounds[part + 1]])

@@ -22,7 +22,7 @@ def read_model_shape(recipe: Recipe) -> ModelShape | None:
     metadata = read_model_metadata(recipe.model.name, recipe.model.revision)
     try:
         return None if metadata is None else build_model_shape(metadata, recipe)
-    except (KeyError, TypeError, ValueError):  # loading the model reports a malformed configuration
+    except KeyError, TypeError, ValueError:  # loading the model reports a malformed configuration
         return None
 
 

@@ -206,7 +206,7 @@ def _parse_setting(text: str) -> tuple[str, Any]:
     try:
         name, value = text.split("=", 1)
         return name, yaml.safe_load(value)
-    except (ValueError, yaml.YAMLError):
+    except ValueError, yaml.YAMLError:
         raise typer.BadParameter(
             f"{text!r} must be NAME=VALUE with a YAML value", param_hint="--trl-setting"
         ) from None

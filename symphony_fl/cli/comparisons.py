@@ -281,7 +281,7 @@ def _read_frontier_rows(file: Path) -> list[dict[str, Any]]:
         rows = json.loads(file.read_text())["runs"]
         if all("point" in row for row in rows):
             return list(rows)
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         pass
     raise RecipeError(
         f"--json {file}: exists but is not a `symphony frontier` results file; choose another path"

@@ -132,7 +132,7 @@ class Commands(TyperGroup):
             return int(result or 0)
         except KeyboardInterrupt:  # click would put an empty line before ours
             raise click.Abort from None
-        except (click.Abort, click.ClickException, click.exceptions.Exit):
+        except click.Abort, click.ClickException, click.exceptions.Exit:
             raise
         except Exception as error:
             status = _get_exit_status(error)
@@ -150,7 +150,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         with _handle_signals():
             status = typer.main.get_command(_app()).main(words, prog_name="symphony", standalone_mode=False)
-    except (KeyboardInterrupt, click.Abort):
+    except KeyboardInterrupt, click.Abort:
         _print_error("interrupted")
         return INTERRUPTED
     except Stopped as stopped:

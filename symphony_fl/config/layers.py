@@ -87,7 +87,7 @@ def _merge_component(field: FieldInfo, mark: Chosen, below: Any, above: Any) -> 
     name = above.get("name", below.get("name"))
     try:
         schema = mark.options_of(name)
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         return {"name": name, **above}
     base = below if below.get("name") == name else {"name": name}
     return merged(schema, base, above)
@@ -126,7 +126,7 @@ def _convert_section(field: FieldInfo, mark: Chosen | None, value: Any, where: s
         return typed(field.annotation, value, f"{where}.")
     try:
         schema = mark.options_of(value.get("name", ""))
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         return value
     return typed(schema, value, f"{where}.")
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 import math
 import re
-from typing import Any, TypeVar, get_args, get_origin
+from typing import Any, get_args, get_origin
 
 from pydantic import ValidationError
 
@@ -39,14 +39,12 @@ FREE_TEXTS = {
 }
 _CONTROL = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\ud800-\udfff]")
 
-T = TypeVar("T", bound=Options)
-
 
 class NotPlainError(ValueError):
     """Received text is invalid. The message names the field and its constraint, and quotes only the input."""
 
 
-def read_plain(text: str, schema: type[T]) -> T:
+def read_plain[T: Options](text: str, schema: type[T]) -> T:
     """Parse JSON into an instance of `schema`.
 
     Raises
@@ -86,7 +84,7 @@ def plugins_of(text: str) -> list[str]:
         return []
     try:
         values = json.loads(text, parse_int=_parse_integer)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return []  # `read_plain` rejects it later
     entries = values.get("plugins") if isinstance(values, dict) else None
     return [entry for entry in entries if isinstance(entry, str)] if isinstance(entries, list) else []
@@ -150,7 +148,7 @@ def _check_complete(schema: type[Options], values: Any, prefix: str) -> None:
         if mark is not None:
             try:
                 inner = mark.options_of(value["name"])
-            except (KeyError, TypeError):
+            except KeyError, TypeError:
                 continue
             _check_complete(inner, value, f"{where}.")
         elif is_section(field.annotation):

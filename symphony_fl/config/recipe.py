@@ -205,7 +205,7 @@ def _read_stored(path: Path) -> Layer | None:
         return None
     try:
         values = json.loads(path.read_bytes())
-    except (OSError, ValueError, RecursionError):
+    except OSError, ValueError, RecursionError:
         return None  # `_read_file` reports the error
     if not isinstance(values, dict) or "extends" in values:
         return None

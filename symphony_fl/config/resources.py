@@ -56,5 +56,5 @@ def read_resources(folder: Path) -> Resources:
         return Resources()
     try:
         return TypeAdapter(Resources).validate_json(read_file(path))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise FolderError(f"{path}: cannot be read; delete it to choose threads and memory again") from None

@@ -32,7 +32,7 @@ def decode_conversation(text: str) -> Messages:
         return ()
     try:
         messages = to_messages(json.loads(text))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ()
     return messages if encode_conversation(messages) == text else ()
 

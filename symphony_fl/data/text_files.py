@@ -55,7 +55,7 @@ def open_text(file: Path, encoding: str) -> IO[str]:
     return io.TextIOWrapper(open_binary(file), encoding, errors="surrogateescape")
 
 
-def read_lines(file: Path, encoding: str) -> Generator[str, None, None]:
+def read_lines(file: Path, encoding: str) -> Generator[str]:
     """Yield a file's lines with universal newlines and without BOMs. Raises `DataError` beyond `MAX_LINE`."""
     with open_text(file, encoding) as stream:
         for line_number, line in enumerate(iter(lambda: stream.readline(MAX_LINE + 1), ""), start=1):

@@ -37,7 +37,7 @@ def parse_nested(cell: str) -> list[Any] | dict[Any, Any] | None:
     for parse in (json.loads, _parse_repr):
         try:
             value = parse(cell)
-        except (ValueError, SyntaxError, TypeError, RecursionError, MemoryError):
+        except ValueError, SyntaxError, TypeError, RecursionError, MemoryError:
             continue
         return value if isinstance(value, list | dict) else None
     return None

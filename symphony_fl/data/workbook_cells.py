@@ -41,7 +41,7 @@ def read_cells(file: Path, sheet: Any, notes: list[str]) -> Iterator[list[str]]:
             for cell in blank:
                 formula = written[cell.column - 1]
                 values[cell.column - 1] = getattr(formula, "text", formula)  # an array formula is an object
-        texts = list(map(_convert_cell, row, values))
+        texts = list(map(_convert_cell, row, values, strict=True))
         for cell, text in zip(row, texts, strict=True):
             if isinstance(text, TypedCell) and not text:
                 count = count + 1

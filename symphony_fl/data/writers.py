@@ -100,7 +100,7 @@ def merge_types(types: dict[str, Any], rows: Sequence[Row]) -> None:
             schemas = [pa.schema([("cell", kind)]) for kind in kinds]
             kind = pa.unify_schemas(schemas, promote_options="permissive").types[0]
             types[name] = None if "struct<>" in str(kind) else kind  # Parquet has no empty objects
-        except (pa.ArrowException, OverflowError, UnicodeError):
+        except pa.ArrowException, OverflowError, UnicodeError:
             types[name] = None
 
 

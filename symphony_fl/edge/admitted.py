@@ -70,7 +70,7 @@ class Admitted:
             key = b64decode(encoded_key[0], validate=True)
             signed = b64decode(signature[0], validate=True)
             age = (datetime.now(UTC) - datetime.fromisoformat(signed_at[0].decode("ascii"))).total_seconds()
-        except (binascii.Error, ValueError, TypeError, OverflowError):  # TypeError: no time zone
+        except binascii.Error, ValueError, TypeError, OverflowError:  # TypeError: no time zone
             raise NotAdmitted("unreadable_signature", 401) from None
         public_key = self._get_keys().get(key)
         if public_key is None:
@@ -114,7 +114,7 @@ def read_key(file: bytes) -> tuple[bytes, ec.EllipticCurvePublicKey] | None:
     """Parse the bytes of an OpenSSH public key into (PEM as Flower's nodes send it, key); None unless it is ECDSA."""
     try:
         key = load_ssh_public_key(file.strip())
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return None
     if not isinstance(key, ec.EllipticCurvePublicKey):
         return None

@@ -141,7 +141,7 @@ def read_bindings(device: Path) -> Bindings:
         return Bindings()
     try:
         return TypeAdapter(Bindings).validate_python(json.loads(read_file(path)))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise EdgeError(f"{path}: cannot be read; run `symphony up` again to rewrite it") from None
 
 

@@ -310,7 +310,7 @@ def health(folder: Path) -> dict[str, object] | None:
             send_frame(connection, HEALTH, b"")
             word, body = receive_frame(connection)
         values: dict[str, object] = json.loads(body)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return values if word == OK else None
 

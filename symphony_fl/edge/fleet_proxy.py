@@ -143,7 +143,7 @@ class FleetProxy:
         except TimeoutError:
             if key is None:  # an idle authenticated device is not an error
                 self.tally.count("head_too_slow", address)
-        except (Gone, OSError):  # includes ssl.SSLError
+        except Gone, OSError:  # includes ssl.SSLError
             pass
         finally:
             self.crowd.leave(address, key)
@@ -203,11 +203,11 @@ class FleetProxy:
                 async for chunk in response.aiter_raw(PIECE):
                     await wire.send(h11.Data(data=chunk))
                 await wire.send(h11.EndOfMessage())
-        except (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout):
+        except httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout:
             raise Refused("superlink_away", 503) from None
         except httpx.TimeoutException:
             raise Refused("superlink_too_slow", 504) from None
-        except (httpx.HTTPError, h11.LocalProtocolError):
+        except httpx.HTTPError, h11.LocalProtocolError:
             raise Refused("superlink_broke_off", 502) from None
         finally:
             await content.aclose()

@@ -155,7 +155,7 @@ class Invitations:
             asked = json.loads(body)
             token = asked["token"].encode("ascii")
             key = asked["key"].encode("ascii")
-        except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+        except ValueError, TypeError, KeyError, AttributeError, RecursionError:
             raise NotInvited("malformed_invitation") from None
         if len(key) > MAX_FILE or read_key(key) is None:
             raise NotInvited("no_key_of_a_node")

@@ -17,7 +17,7 @@ def read_refused_runs(device: Path) -> dict[str, int]:
     """Return the number of run messages that a device has rejected, by reason; empty without a valid file."""
     try:
         values = json.loads((device / FILE).read_text(encoding="utf-8"))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return {}
     if not isinstance(values, dict):
         return {}

@@ -88,7 +88,7 @@ def send_order(device: Path, kind: str, token: str, seconds: float = DEVICE_SECO
         with connect(device / "agent.sock", seconds) as connection:
             send_frame(connection, kind, order)
             word, body = receive_frame(connection)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise EdgeError(f"{device}: the device is not running; start it with: symphony up") from None
     if word != OK:
         subject = "run" if kind == "found" else "token"

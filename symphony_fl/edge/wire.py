@@ -64,7 +64,7 @@ class Wire:
             raise Gone
         return event
 
-    async def body(self, most: int) -> AsyncGenerator[bytes, None]:
+    async def body(self, most: int) -> AsyncGenerator[bytes]:
         """Yield the request's body as it arrives.
 
         Raises
@@ -102,7 +102,7 @@ class Wire:
             self.writer.write(data)
             async with asyncio.timeout(STALL_SECONDS):
                 await self.writer.drain()
-        except (TimeoutError, OSError):
+        except TimeoutError, OSError:
             raise Gone from None
 
     async def refuse(self, refusal: Refused) -> None:

@@ -299,5 +299,5 @@ class Subscriber:
         newest = {trainer: self.copy.version}
         try:
             return open_envelope(data, Expectation(self.session, [trainer], newest, {}, self.last))
-        except (refusals.WrongKind, refusals.Oversized):
+        except refusals.WrongKind, refusals.Oversized:
             return open_envelope(data, Expectation(self.whole, [trainer], newest, {}, self.last))

@@ -34,7 +34,7 @@ class AppFolder:
             raise GossipError(f"{self._file}: {error.strerror}; name the folder of a Flower app") from None
         except (tomllib.TOMLDecodeError, UnicodeError) as error:
             raise GossipError(f"{self._file}: is not valid TOML: {error}") from None
-        except (KeyError, TypeError, ValueError, AttributeError):
+        except KeyError, TypeError, ValueError, AttributeError:
             raise GossipError(f"{self._file}: has no table [tool.flwr.app.components]") from None
 
     def load(self, component: str) -> Any:
@@ -70,7 +70,7 @@ def parse_config(option: str, text: str) -> dict[str, Any]:
         if _PAIR.sub("", text).strip():
             raise tomllib.TOMLDecodeError
         return _flatten(tomllib.loads("\n".join(f"{key} = {value}" for key, value in _PAIR.findall(text))))
-    except (tomllib.TOMLDecodeError, TypeError):
+    except tomllib.TOMLDecodeError, TypeError:
         raise GossipError(
             f"""{option} {text!r}: must be pairs such as "rounds=3 name='text'" """.strip()
         ) from None

@@ -20,7 +20,6 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from importlib.util import find_spec
 from logging import getLogger
-from typing import TypeVar
 
 from flwr.app import MetricRecord
 from flwr.serverapp.strategy import Strategy
@@ -34,7 +33,6 @@ from symphony_fl.tracking.delivery import SpoolDelivery
 from symphony_fl.tracking.spool import PARENT, Spool, format_param
 
 _log = getLogger("flwr")
-StrategyT = TypeVar("StrategyT", bound=Strategy)
 
 ACCURACY = re.compile(r"(?<![a-z])acc(uracy)?(?![a-z])", re.IGNORECASE)
 MAX_NAME = 250  # MLflow's limit
@@ -81,7 +79,7 @@ class MlflowLogger:
         self._experiment = experiment
         self._accuracy_key = accuracy_key
 
-    def watch(self, strategy: StrategyT) -> StrategyT:
+    def watch[StrategyT: Strategy](self, strategy: StrategyT) -> StrategyT:
         """Log the metrics and bytes of one of Flower's own strategies, as a baseline, and return the strategy."""
         watch_strategy(strategy, self)
         return strategy

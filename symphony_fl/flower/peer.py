@@ -256,7 +256,7 @@ class GossipClient:
             for packet in packets:
                 try:
                     update, data = self._open_packet(session, packet, round, seen)
-                except (Refusal, GossipError):
+                except Refusal, GossipError:
                     self.rejected += 1
                     continue
                 updates.append(update)
@@ -340,7 +340,7 @@ class GossipClient:
                 packet = self.state.pending[1]
             try:
                 update, buffers = self._open_packet(self._session, packet, round, seen)
-            except (Refusal, GossipError):
+            except Refusal, GossipError:
                 self.rejected += 1
                 continue
             values = update.values * np.float32(weight) if rule.forwards else update.values

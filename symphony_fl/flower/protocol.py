@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import cache
-from typing import Annotated, Any, Literal, NamedTuple, TypeVar, cast
+from typing import Annotated, Any, Literal, NamedTuple, cast
 
 import msgpack
 from flwr.app import Array, ArrayRecord, RecordDict
@@ -16,7 +16,6 @@ KEY = "symphony"
 VERSION = 1
 MAX_EXAMPLES = 1e18
 
-T = TypeVar("T")
 Reports = tuple[tuple[int, float, float], ...]
 """The round, shared metric and examples of each recent update."""
 
@@ -111,7 +110,7 @@ def decode_reports(records: RecordDict) -> Reports:
     return () if array is None else decode_record(RecordDict({KEY: ArrayRecord({"data": array})}), Reports)
 
 
-def decode_record(records: RecordDict, kind: type[T], max_bytes: int | None = None) -> T:
+def decode_record[T](records: RecordDict, kind: type[T], max_bytes: int | None = None) -> T:
     """Parse the gossip record in ``records`` as ``kind``. Raises `GossipError` if it is missing, invalid or too big."""
     record = records.get(KEY)
     if not isinstance(record, ArrayRecord) or "data" not in record:
@@ -119,7 +118,7 @@ def decode_record(records: RecordDict, kind: type[T], max_bytes: int | None = No
     return decode_value(record["data"].data, kind, max_bytes)
 
 
-def decode_value(data: bytes, kind: type[T], max_bytes: int | None = None) -> T:
+def decode_value[T](data: bytes, kind: type[T], max_bytes: int | None = None) -> T:
     """Parse and validate the result of `encode_value`. Raises `GossipError` for anything else."""
     if data[:1] != bytes([VERSION]):
         raise GossipError(

@@ -86,7 +86,7 @@ class RunTerms(BaseModel):
             data = base64.b64decode(text, validate=True)
             if data[:1] == bytes([VERSION]):
                 return cls.model_validate(msgpack.unpackb(data[1:], max_ext_len=0))
-        except (ValueError, TypeError, msgpack.UnpackException):
+        except ValueError, TypeError, msgpack.UnpackException:
             pass
         raise GossipError("the run is not that of a Flower app, or needs a newer symphony-fl")
 

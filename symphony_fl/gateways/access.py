@@ -161,7 +161,7 @@ def _read_subject(assertion: str) -> str:
         raise AccessDenied("assertion: too long")
     try:
         did = json.loads(_decode_base64url(assertion.split(".")[1]))["sub"]
-    except (IndexError, KeyError, TypeError, ValueError):
+    except IndexError, KeyError, TypeError, ValueError:
         raise AccessDenied("assertion: must be a JSON web token with a subject") from None
     return str(did)
 
@@ -206,7 +206,7 @@ def _verify_token(token: str, kind: str, key: OKPKey, now: float) -> tuple[dict[
         raise AccessDenied("token: too long")
     try:
         decoded = jwt.decode(token, key, algorithms=ALGORITHMS)
-    except (JoseError, ValueError):
+    except JoseError, ValueError:
         raise AccessDenied("token: was not issued by this network, or was altered") from None
     if decoded.header.get("typ", ASSERTION) != kind:
         raise AccessDenied("token: was issued for another purpose")

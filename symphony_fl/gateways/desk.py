@@ -14,7 +14,6 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
-from typing import TypeVar
 
 from fastapi.concurrency import run_in_threadpool
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
@@ -51,7 +50,6 @@ READING = 4  # requests parsed concurrently
 LOOK = 0.2  # seconds between polls of a followed request
 RETRY = 5.0  # seconds before retrying a failed write of an answer
 
-T = TypeVar("T")
 
 logger = logging.getLogger(__name__)
 
@@ -191,7 +189,7 @@ class Desk:
         self._start_answering(updated, graph)
         return updated
 
-    async def read(self, author: str, reading: Callable[[], T]) -> T:
+    async def read[T](self, author: str, reading: Callable[[], T]) -> T:
         """Run a parsing function in a thread, one at a time per author, because long texts are slow.
 
         Raises

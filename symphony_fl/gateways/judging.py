@@ -250,7 +250,7 @@ class Judging:
         award = bytes.fromhex(answer.id)
         try:
             self._network.reward(Answer(answer.text, answer.agent, answer.confidence, award=award), value)
-        except (KeyError, EdgeError):
+        except KeyError, EdgeError:
             return
 
 

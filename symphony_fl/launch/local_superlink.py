@@ -148,7 +148,7 @@ def _wait_until_healthy(process: subprocess.Popen[bytes], log: Path, address: st
         try:
             with direct.open(f"http://{address}/health", timeout=1):
                 return
-        except (urllib.error.URLError, OSError):
+        except urllib.error.URLError, OSError:
             time.sleep(0.2)
     raise LaunchError(f"Flower's SuperLink did not respond within {STARTUP_SECONDS:g} s")
 
@@ -169,7 +169,7 @@ def stop(process: subprocess.Popen[Any]) -> None:
     for signum in (signal.SIGTERM, signal.SIGKILL):
         try:
             os.killpg(process.pid, signum)
-        except (ProcessLookupError, PermissionError):  # the latter on macOS, for a group of zombies
+        except ProcessLookupError, PermissionError:  # the latter on macOS, for a group of zombies
             break
         try:
             process.wait(STOP_SECONDS)

@@ -57,7 +57,7 @@ def _get_user() -> str:
     """Return the login name, or the numeric user id if it has no name."""
     try:
         return getpass.getuser()
-    except (KeyError, OSError):  # a container may run under a number without a name
+    except KeyError, OSError:  # a container may run under a number without a name
         return str(os.getuid())
 
 

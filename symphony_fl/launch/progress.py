@@ -84,7 +84,7 @@ def read_step(line: str) -> Step | None:
         return None
     try:
         values = json.loads(match.group(1))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     stage = values.pop("stage", None)
     metrics = values.pop("figures", {})

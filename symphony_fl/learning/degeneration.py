@@ -49,7 +49,7 @@ def find_signs(prompts: Sequence[str], texts: Sequence[str]) -> dict[str, list[b
     return {
         "constant": [count > 1 and form == most_frequent for form in forms],
         "repetitive": list(map(is_repetitive, texts)),
-        "copied": list(map(is_copy, prompts, texts)),
+        "copied": list(map(is_copy, prompts, texts, strict=True)),
     }
 
 

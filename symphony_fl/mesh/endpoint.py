@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from functools import partial
 from logging import getLogger
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from symphony_fl import refusal_order, refusals
 from symphony_fl.exchange.messages.direct_message import ACCEPTED, HEAD_BYTES
@@ -59,7 +59,6 @@ BROKEN = "broken"
 _REFUSAL = re.compile(r"closed by peer: ([a-z_]{1,40}) ")
 _NAMES = {refusal.name for refusal in refusal_order.DIRECT_MESSAGE_REFUSALS}
 
-T = TypeVar("T")
 
 logger = getLogger("flwr")
 
@@ -212,7 +211,7 @@ class Endpoint:
             address = self._iroh.EndpointAddr(key, self.relay or None, list(to.addresses))
             async with asyncio.timeout(CONNECT_SECONDS):
                 return await self._endpoint.connect(address, protocol)
-        except (self._iroh.IrohError, IdentityError, TimeoutError):
+        except self._iroh.IrohError, IdentityError, TimeoutError:
             return None
 
     async def _ask(
@@ -461,7 +460,7 @@ class Endpoint:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
-    def _wait(self, work: Coroutine[Any, Any, T], seconds: float | None) -> T:
+    def _wait[T](self, work: Coroutine[Any, Any, T], seconds: float | None) -> T:
         """Run a coroutine on the endpoint's thread and block for its result. Raises EndpointError after `seconds`."""
         try:
             return self.loop.wait(work, seconds)

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from logging import getLogger
-from typing import Annotated, Any, Literal, NamedTuple, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple
 
 from pydantic import Field, StrictBytes, StrictStr, TypeAdapter
 
@@ -49,7 +49,6 @@ _REASONS = {
     TooMany.name: "the run admits no further members",
 }
 
-T = TypeVar("T")
 logger = getLogger("flwr")
 
 
@@ -221,7 +220,7 @@ class Joiner:
                 assignment.addresses = other.addresses | assignment.addresses
         return assignment, welcome
 
-    def _ask(
+    def _ask[T](
         self,
         action: Action | Literal["accept", "rows"],
         read: Callable[[object], T],

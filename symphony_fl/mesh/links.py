@@ -100,7 +100,7 @@ class Links:
                     await stream.write_all(message)
                     await stream.finish()
                 return True
-            except (self._failure, TimeoutError):
+            except self._failure, TimeoutError:
                 self._remove_connection(to, connection)
         return False
 

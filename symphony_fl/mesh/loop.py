@@ -24,7 +24,7 @@ from dataclasses import replace
 from logging import getLogger
 from pathlib import Path
 from statistics import median_high
-from typing import Any, TypeVar
+from typing import Any
 
 from symphony_fl.exchange.replication.checkpoint import Checkpoint
 from symphony_fl.exchange.replication.downloads import Downloads
@@ -55,11 +55,10 @@ from symphony_fl.refusals import Refusal, WrongState
 SETTLE_TIMEOUTS = 4
 MAX_FAILURES = 3  # in a row, which end a member
 
-R = TypeVar("R")
 logger = getLogger("flwr")
 
 
-class RoundLoop(MemberWork[R]):
+class RoundLoop[R](MemberWork[R]):
     """Advance a member one step at a time. `R` is the report of a round or an evaluation.
 
     Parameters

@@ -6,9 +6,7 @@ import asyncio
 import threading
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 
 class LoopThread:
@@ -19,7 +17,7 @@ class LoopThread:
         self._thread = threading.Thread(target=self._loop.run_forever, name=name, daemon=True)
         self._thread.start()
 
-    def start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
+    def start[T](self, work: Coroutine[Any, Any, T]) -> Future[T]:
         """Schedule a coroutine on the loop."""
         return asyncio.run_coroutine_threadsafe(work, self._loop)
 
@@ -27,7 +25,7 @@ class LoopThread:
         """Schedule a function on the loop."""
         self._loop.call_soon_threadsafe(function)
 
-    def wait(self, work: Coroutine[Any, Any, T], seconds: float | None) -> T:
+    def wait[T](self, work: Coroutine[Any, Any, T], seconds: float | None) -> T:
         """Run a coroutine and return its result. After `seconds`, cancel it and raise TimeoutError."""
         future = self.start(work)
         try:

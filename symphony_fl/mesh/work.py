@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from symphony_fl.exchange.replication.checkpoint import Checkpoint
 from symphony_fl.exchange.replication.packets import (
@@ -14,10 +14,8 @@ from symphony_fl.exchange.replication.packets import (
 from symphony_fl.exchange.replication.records import Schedule
 from symphony_fl.mesh.attendance import Stamps
 
-R = TypeVar("R")
 
-
-class MemberWork(ABC, Generic[R]):
+class MemberWork[R](ABC):
     """A member's state, training and evaluation. `R` is the report of a round or an evaluation."""
 
     @property

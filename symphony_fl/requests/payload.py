@@ -174,7 +174,7 @@ def _extend_reply(reply: Reply, extension: Sequence[Any]) -> Reply:
                 raise ValueError("out of range")
             calls = tuple(ToolCall(name, arguments) for name, arguments in pairs)
             completions.append(replace(completion, calls=calls, invalid_call=is_invalid))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise refusals.Malformed("answer: a tool call is malformed") from None
     return replace(reply, completions=tuple(completions), problem=problem)
 

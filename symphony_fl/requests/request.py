@@ -92,7 +92,7 @@ class Chat:
             options |= {"history": history, "stop": tuple(values["stop"])}
             if values["tools"] is not None:
                 options["tools"] = ToolUse.from_dict(values["tools"])
-        except (TypeError, ValueError, KeyError):
+        except TypeError, ValueError, KeyError:
             raise RequestError("chat: an option is missing or malformed") from None
         return cls(**options)
 

@@ -36,7 +36,7 @@ class ToolCall:
         subject = f"tool_calls: the arguments of {self.name}"
         try:
             values = json.loads(self.arguments) if isinstance(self.arguments, str) else None
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             values = None
         if not isinstance(values, dict):
             raise ToolUseError(f"{subject} must be a JSON object")
@@ -96,7 +96,7 @@ class ToolUse:
         try:
             messages = tuple(map(_read_message, values["messages"]))
             return cls(**values | {"messages": messages, "signatures": tuple(values["signatures"])})
-        except (TypeError, KeyError):
+        except TypeError, KeyError:
             raise ToolUseError("tools: a field is missing or malformed") from None
 
     @property
@@ -181,7 +181,7 @@ def _check_json(value: Any, subject: str, limit: int) -> None:
     """Raise ToolUseError unless a value is standard JSON of at most `limit` bytes and `MAX_DEPTH` levels."""
     try:
         size = len(json.dumps(value, ensure_ascii=False, allow_nan=False).encode())
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise ToolUseError(f"{subject} must be JSON with finite numbers and valid Unicode") from None
     if size > limit:
         raise ToolUseError(f"{subject} have {size} bytes; the limit is {limit}")

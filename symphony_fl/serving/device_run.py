@@ -74,6 +74,6 @@ def _read_recipe(folder: Path) -> Recipe:
     file = folder / "founding.json"
     try:
         text = json.loads(file.read_text(encoding="utf-8"))["recipe_json"]
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise FolderError(f"{file}: holds no recipe; restore it from a backup") from None
     return restore_cohort(recipe_from_json(text), folder)

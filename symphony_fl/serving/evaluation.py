@@ -287,7 +287,7 @@ def _load_dataset(skill: PromptAnswer, changes: Mapping[str, Any], report: Progr
         try:
             table = read_table(skill.test, split=skill.test_split, config=skill.config)
             fields = parse_template(skill.template).fields if skill.template else (skill.prompt,)
-        except (DataError, OSError):
+        except DataError, OSError:
             raise error from None
         columns = {name.casefold() for name in table.column_names}
         expected = {"answer": skill.answer}

@@ -58,7 +58,7 @@ def read_export(folder: Path) -> tuple[Recipe, Path | None]:
             settings["model"] |= {"name": str(folder / "base"), "revision": ""}
         else:
             settings["model"]["name"] = json.loads((folder / CONFIG).read_bytes())["base_model_name_or_path"]
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         raise RecipeError(
             f"{folder}: has no readable {SETTINGS}, which only exports of runs on databases or with tools have; "
             "export the run again, or load the run itself"

@@ -118,5 +118,5 @@ def _list_changes(header: bytes, fingerprint: Mapping[str, Any]) -> str:
     try:
         stored = json.loads(header)
         return " and ".join(name for name, value in fingerprint.items() if stored[name] != value) or "format"
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return "format"

@@ -68,4 +68,4 @@ def _generate_completions(policy: Policy, recipe: Recipe, tasks: list[Task]) -> 
         end_ids=policy.base.end_ids,
     )
     _, scores = score_completions(tasks, rollout.texts, rollout.list_completion_ids())
-    return list(map(Completion, rollout.texts, scores.tolist()))
+    return list(map(Completion, rollout.texts, scores.tolist(), strict=True))

@@ -31,6 +31,6 @@ def read_answer_counts(run: Path) -> tuple[int, int] | None:
         for file in latest.parent.glob(f"{key}-*{SUFFIX}"):
             count, total = map(int, file.read_text().split())
             answered += count
-    except (OSError, ValueError):  # no file, or one that an agent is replacing
+    except OSError, ValueError:  # no file, or one that an agent is replacing
         return None
     return answered, total

@@ -28,7 +28,7 @@ def check_base_record(adapter: Path, name: str, digest: bytes, precision: str) -
         values = json.loads(read_file(path))
         check_version(values, path)
         is_changed = values["precision"] == precision and values["digest"] != digest.hex()
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise FormatError(f"{path}: is corrupt; restore it, or delete it to skip the model's check") from None
     if is_changed:
         raise FolderError(

@@ -62,7 +62,7 @@ def read_best_adapter(folder: Path) -> BestAdapter | None:
             adapter = file.get_tensor("adapter")
         if metadata["sha256"] == compute_checksum(metadata["best"], {"adapter": hash_array(adapter)}):
             return BestAdapter(adapter, **json.loads(metadata["best"]))
-    except (SafetensorError, KeyError, TypeError, ValueError):
+    except SafetensorError, KeyError, TypeError, ValueError:
         pass
     logger.warning("%s: is corrupt; the next evaluation replaces it", path)
     return None

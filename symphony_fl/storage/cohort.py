@@ -24,7 +24,7 @@ def read_cohort(home: Path) -> int | None:
     try:
         values = json.loads(read_file(path))
         cohort = operator.index(values["cohort"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise FormatError(
             f'{path}: is corrupt; it must hold the index of the model, as in {{"cohort": 0}}'
         ) from None

@@ -33,7 +33,7 @@ def read_completions(folder: Path) -> list[Completion]:
         values = json.loads((folder / FILE).read_bytes())
         check_version(values, folder / FILE)
         return [Completion(*row) for row in values["completions"]]
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
+    except FileNotFoundError, ValueError, KeyError, TypeError:
         return []
 
 

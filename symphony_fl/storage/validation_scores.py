@@ -33,7 +33,7 @@ def read_validation_scores(folder: Path) -> ValidationScores:
         check_version(values, folder / FILE)
         scores = {int(round): float(score) for round, score in values["scores"]}
         return ValidationScores(values["rows"], int(values["count"]), scores)
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
+    except FileNotFoundError, ValueError, KeyError, TypeError:
         return ValidationScores()
 
 

@@ -32,7 +32,7 @@ def read_verdicts(folder: Path) -> list[Verdict]:
     """
     try:
         return [Verdict(*row) for row in _read_file(folder)["verdicts"]]
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
+    except FileNotFoundError, ValueError, KeyError, TypeError:
         return []
 
 
@@ -40,7 +40,7 @@ def read_round_samples(folder: Path) -> dict[int, list[Verdict]]:
     """Return a few checked proposals of each round; none if the file has none. Raises FormatError."""
     try:
         return {int(round): [Verdict(*row) for row in rows] for round, rows in _read_file(folder)["rounds"]}
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
+    except FileNotFoundError, ValueError, KeyError, TypeError:
         return {}
 
 

@@ -197,7 +197,7 @@ def fill_added_options(schema: type[Options], values: Any) -> None:
         if component is not None:
             try:
                 kind = component.options_of(values[name]["name"])
-            except (KeyError, TypeError):
+            except KeyError, TypeError:
                 continue
         if is_section(kind):
             for section in value if isinstance(value, list) else [value]:

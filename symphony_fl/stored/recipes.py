@@ -114,7 +114,7 @@ def compute_legacy_digest(text: str) -> str:
     """Return the digest that release 0.1 gave a stored recipe, or "" for any other text."""
     try:
         values = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ""
     if not _is_flat(values):
         return ""

@@ -34,7 +34,7 @@ class ResetArguments:
         self._hidden = hidden
         try:
             hints = get_type_hints(reset)
-        except (NameError, TypeError):  # a name that only type checkers import, or not a function
+        except NameError, TypeError:  # a name that only type checkers import, or not a function
             hints = {}
         self._types = {name: TypeAdapter(hint) for name, hint in hints.items() if hint in _CONVERTED}
 

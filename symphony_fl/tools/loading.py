@@ -110,7 +110,7 @@ def load_declarations(entry: str) -> list[Tool]:
             tool = convert_pair(item, lambda **arguments: NOT_EXECUTED)
         except ToolkitError as error:
             raise ToolkitError(f"--tools {entry}, item {number}: {error}") from None
-        except (AttributeError, TypeError, ValueError):
+        except AttributeError, TypeError, ValueError:
             fix = "must be an object with a name, a description and a JSON Schema as parameters"
             raise ToolkitError(f"--tools {entry}, item {number}: {fix}") from None
         tools.append(replace(tool, access=Access.NEVER))

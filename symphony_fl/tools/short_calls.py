@@ -59,7 +59,7 @@ def parse_calls(text: str, tools: Sequence[Mapping[str, Any]]) -> list[Call] | N
         return list(
             json.loads(json.dumps(calls, ensure_ascii=False).encode())
         )  # only values of JSON and UTF-8
-    except (SyntaxError, ValueError, TypeError, RecursionError, MemoryError):
+    except SyntaxError, ValueError, TypeError, RecursionError, MemoryError:
         return None
 
 

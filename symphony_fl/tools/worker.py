@@ -15,9 +15,8 @@ import threading
 from collections.abc import Awaitable, Callable, Sequence
 from concurrent.futures import Future, wait
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 GRACE_SECONDS = 1.0  # for an event loop to cancel its late calls
 
 
@@ -33,7 +32,7 @@ class Worker:
         self._thread = threading.Thread(target=self._serve, name="tools", daemon=True)
         self._thread.start()
 
-    def run(self, call: Callable[[], T], seconds: float | None) -> T:
+    def run[T](self, call: Callable[[], T], seconds: float | None) -> T:
         """Return the call's result or raise its error. After `seconds`, stop the worker and raise TimeLimitError."""
         future: Future[T] = Future()
         self._calls.put((call, future))

@@ -71,7 +71,7 @@ def hash_source(source: str, split: str, config: str) -> str:
             for name in names
             if not any(part[0] == "." for part in name.parts)
         ]
-    except (OSError, DataError):
+    except OSError, DataError:
         return ""
     return hashlib.sha256(json.dumps(files).encode()).hexdigest()[:DIGEST_CHARACTERS] if files else ""
 

@@ -132,7 +132,7 @@ def _read_saved(folder: Path) -> Destination:
                 f"{path}: version {values['version']!r} is unknown to this release; upgrade symphony-fl"
             )
         return Destination(str(values["uri"]), str(values["experiment"]))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise FolderError(
             f"{path}: corrupt; must be a JSON object with version, uri and experiment"
         ) from None

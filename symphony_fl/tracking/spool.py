@@ -41,7 +41,7 @@ def read_parent_id(folder: Path) -> str:
     """Return the store's id of a folder's run. Raises StoreAway if it was never delivered."""
     try:
         return str(json.loads((folder / STATE).read_bytes())["state"]["runs"][PARENT])
-    except (OSError, ValueError, KeyError):
+    except OSError, ValueError, KeyError:
         raise StoreAway(f"{folder.name} has not reached the store") from None
 
 
@@ -163,7 +163,7 @@ class Spool:
             values = json.loads(self._state_path.read_text(encoding="utf-8"))
             check_version(values, self._state_path, STATE)
             self._delivered, self.state = int(values["delivered"]), dict(values["state"])
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             raise SpoolError(
                 f"{self._state_path}: corrupt; must contain a delivered count and a state"
             ) from None

@@ -90,7 +90,7 @@ def survey_rows(skill: PromptAnswer, tokenizer: Tokenizer, cost: Cost) -> Survey
 
     units = _release_total(len(selected), SHARES["units"] * cost.epsilon)
     labels = release("answer", answers)
-    styles = release("style", map(_describe_style, examples, columns))
+    styles = release("style", map(_describe_style, examples, columns, strict=True))
     systems = release("system", map(_get_system, examples))
     prompt_lengths = release("prompt tokens", (measure(skill.extract_input(one.prompt)) for one in examples))
     answer_lengths = release("answer tokens", map(measure, answers))

@@ -27,7 +27,7 @@ def test_every_row_goes_to_one_agent(method: str, agents: int) -> None:
     parts = partition_rows(LABELS, agents, method, seed=3)
     assert len(parts) == agents and all(map(len, parts))
     assert sorted(np.concatenate(parts)) == list(range(len(LABELS)))
-    assert all(map(np.array_equal, parts, partition_rows(LABELS, agents, method, seed=3)))
+    assert all(map(np.array_equal, parts, partition_rows(LABELS, agents, method, seed=3), strict=True))
 
 
 def test_iid_shuffles_a_sorted_file() -> None:

@@ -65,7 +65,7 @@ def test_a_devices_request_gets_through_as_a_stream_and_with_the_proxys_credenti
         key = made.admit("a")
         go_on = asyncio.Event()
 
-        async def body() -> AsyncGenerator[bytes, None]:
+        async def body() -> AsyncGenerator[bytes]:
             yield bytes(100_000)
             await go_on.wait()
             yield bytes(50_000)
@@ -167,7 +167,7 @@ def test_a_body_over_the_limit_is_refused_at_once_or_cut(
     async def scenario(made: World) -> None:
         key, sent = made.admit("a"), 0
 
-        async def endless() -> AsyncGenerator[bytes, None]:
+        async def endless() -> AsyncGenerator[bytes]:
             nonlocal sent
             while True:
                 sent += 1 << 16
@@ -288,7 +288,7 @@ def test_strangers_are_few_and_take_no_devices_place(
 
         rejected_before = made.proxy.tally.counts.total()
 
-        async def slowly() -> AsyncGenerator[bytes, None]:
+        async def slowly() -> AsyncGenerator[bytes]:
             """Keep the request open until one of the two has been rejected."""
             yield b"x"
             await wait_until(lambda: made.proxy.tally.counts.total() != rejected_before)
@@ -327,7 +327,7 @@ def test_what_is_no_request_is_refused(play: Callable[[Scenario], None], sent: b
         try:
             status = int((await reader.readline()).split()[1])
             assert 400 <= status < 500
-        except (OSError, IndexError):
+        except OSError, IndexError:
             pass  # cut while it was still sending
         writer.transport.abort()
         assert made.proxy.tally.counts.total() == 1 and made.behind.reached == []

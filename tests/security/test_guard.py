@@ -70,7 +70,7 @@ def test_nothing_of_flower_answers_without_a_credential_and_no_body_is_read(guar
         path for _, path in routes
     }
 
-    async def body() -> AsyncGenerator[bytes, None]:
+    async def body() -> AsyncGenerator[bytes]:
         nonlocal read
         read += 1
         yield b"x"

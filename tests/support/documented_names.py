@@ -24,7 +24,7 @@ def list_arguments(function):
     """Return arguments as in a definition, such as `["a", "b=", "*", "c"]`; None without a signature."""
     try:
         parameters = inspect.signature(function).parameters.values()
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
     arguments = []
     for one in parameters:

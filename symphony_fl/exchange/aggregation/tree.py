@@ -7,12 +7,10 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import count
-from typing import TypeVar
 
 SHARED_MASKS = ("cyclic", "random", "dense")
 """The selections whose sums stay sparse, because all agents send the same parameters."""
 
-T = TypeVar("T")
 ROOT_ATTEMPTS = 3
 
 
@@ -66,11 +64,11 @@ class Tree:
         return None if parent == agent else parent
 
 
-Combine = Callable[[Mapping[int, Mapping[int, T]], bool], Mapping[int, T]]
+type Combine[T] = Callable[[Mapping[int, Mapping[int, T]], bool], Mapping[int, T]]
 """Ask relays to sum their inputs: (inputs by relay and author, whether to produce the result) -> sums by relay."""
 
 
-def reduce_tree(tree: Tree, updates: Mapping[int, T], combine: Combine[T]) -> tuple[int, T] | None:
+def reduce_tree[T](tree: Tree, updates: Mapping[int, T], combine: Combine[T]) -> tuple[int, T] | None:
     """Sum the agents' updates level by level, and return the acting root with the result.
 
     The inputs of a relay that is absent or fails pass to the next level. A root that fails is replaced by the next
@@ -92,7 +90,7 @@ def reduce_tree(tree: Tree, updates: Mapping[int, T], combine: Combine[T]) -> tu
     return None
 
 
-def _group_inputs(tree: Tree, sums: Mapping[int, T], level: int) -> Iterator[tuple[int, dict[int, T]]]:
+def _group_inputs[T](tree: Tree, sums: Mapping[int, T], level: int) -> Iterator[tuple[int, dict[int, T]]]:
     """Return (relay, sums of its subtree by author) for the relays at depth `level`.
 
     Relays without a sum of their own, or with nothing to add to it, are left out.

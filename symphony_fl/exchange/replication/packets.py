@@ -5,7 +5,7 @@ Every function that verifies input raises `Refusal` if it is invalid.
 
 import hashlib
 from collections.abc import Iterable, Sequence
-from typing import Annotated, Any, Literal, NamedTuple, Protocol, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, Protocol
 
 from pydantic import Field, StrictBool, StrictBytes, TypeAdapter, ValidationError
 
@@ -28,7 +28,6 @@ CHECKPOINT = -1  # the author of a checkpoint's BlobId
 Count = Annotated[int, Field(strict=True, ge=0, lt=1 << 63)]
 Digest = Annotated[bytes, Field(strict=True, max_length=20)]
 Phase = Literal["training", "paused", "done"]
-T = TypeVar("T")
 
 
 class Blob(Protocol):
@@ -165,7 +164,7 @@ def seal_signed(kind: str, key: bytes, run: bytes, fields: Sequence[Any]) -> byt
     return seal_statement(_name_domain(kind), key, [VERSION, run, *fields])
 
 
-def open_signed(kind: str, data: bytes, run: bytes, limit: int, schema: TypeAdapter[T]) -> tuple[str, T]:
+def open_signed[T](kind: str, data: bytes, run: bytes, limit: int, schema: TypeAdapter[T]) -> tuple[str, T]:
     """Verify a `seal_signed` message of at most `limit` bytes, and return (signer's did:key, fields as `schema`).
 
     `kind` and the run's digest `run` must be those that it was signed with.

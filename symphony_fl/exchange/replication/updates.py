@@ -7,11 +7,8 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping, MutableMapping
-from typing import TypeVar
 
 from symphony_fl.exchange.replication.packets import BlobId
-
-T = TypeVar("T")
 
 
 def format_key(blob: BlobId) -> str:
@@ -19,7 +16,7 @@ def format_key(blob: BlobId) -> str:
     return f"{blob.round}/{blob.author}/{blob.digest.hex()}"
 
 
-def parse_updates(stored: Mapping[str, T]) -> dict[BlobId, T]:
+def parse_updates[T](stored: Mapping[str, T]) -> dict[BlobId, T]:
     """Return the stored updates by identifier."""
     parts = ((name.split("/"), data) for name, data in stored.items())
     return {
@@ -28,7 +25,7 @@ def parse_updates(stored: Mapping[str, T]) -> dict[BlobId, T]:
     }
 
 
-def add_update(stored: MutableMapping[str, T], blob: BlobId, data: T) -> bool:
+def add_update[T](stored: MutableMapping[str, T], blob: BlobId, data: T) -> bool:
     """Store an update, and return False if `stored` holds a different one of the same author and round.
 
     `data` is the verified, serialized update, and `blob` its identifier.

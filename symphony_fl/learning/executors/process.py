@@ -39,7 +39,7 @@ def end(process: subprocess.Popen[bytes]) -> None:
     """Kill the process group, reap the process and close its pipes. If it had exited, its return code stays."""
     try:
         os.killpg(process.pid, signal.SIGKILL)
-    except (ProcessLookupError, PermissionError):  # the latter on macOS, for a group of zombies
+    except ProcessLookupError, PermissionError:  # the latter on macOS, for a group of zombies
         pass  # the whole group has exited
     process.wait()
     for pipe in (process.stdin, process.stdout):

@@ -253,6 +253,6 @@ def _read_outcome(line: bytes, limits: PythonLimits) -> Outcome:
         if error or len(text) > limits.result_chars:
             return Outcome(None, str(error)[:80] or "result too long")
         value = ast.literal_eval(text)
-    except (ValueError, TypeError, AttributeError, SyntaxError, RecursionError, MemoryError):
+    except ValueError, TypeError, AttributeError, SyntaxError, RecursionError, MemoryError:
         return Outcome(None, "died")
     return Outcome(value) if is_plain(value) else Outcome(None, "died")

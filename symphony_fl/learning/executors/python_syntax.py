@@ -169,7 +169,7 @@ def read_literals(text: str, max_chars: int) -> tuple[object, ...]:
         raise PythonError("too_long", f"{len(text)} characters exceed the limit of {max_chars}")
     try:
         values = ast.literal_eval(f"({text.strip()},)")
-    except (SyntaxError, ValueError, TypeError, RecursionError, MemoryError):
+    except SyntaxError, ValueError, TypeError, RecursionError, MemoryError:
         raise PythonError("unparsable", f"{text[:80]!r} is not a list of literals") from None
     if not isinstance(values, tuple) or not is_plain(values):
         raise PythonError(
@@ -205,7 +205,7 @@ def same_value(left: object, right: object) -> bool:
     if isinstance(left, float) and isinstance(right, float):
         return left == right or abs(left - right) <= 1e-9 * max(abs(left), abs(right))
     if isinstance(left, (list, tuple)) and isinstance(right, (list, tuple)):
-        return len(left) == len(right) and all(map(same_value, left, right))
+        return len(left) == len(right) and all(map(same_value, left, right, strict=True))
     if isinstance(left, dict) and isinstance(right, dict):
         return left.keys() == right.keys() and all(same_value(left[key], right[key]) for key in left)
     return left == right

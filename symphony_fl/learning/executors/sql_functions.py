@@ -194,6 +194,6 @@ def _call_math_function(compute: Callable[..., float], *arguments: Cell) -> floa
     """Apply a math function, returning NULL for an undefined result, as SQLite does."""
     try:
         result = compute(*(float(argument) for argument in arguments if argument is not None))
-    except (TypeError, ValueError, OverflowError, ZeroDivisionError):
+    except TypeError, ValueError, OverflowError, ZeroDivisionError:
         return None
     return float(result)

@@ -132,7 +132,7 @@ class SqlProcess:
                     return self._send_query(
                         worker, self._build_request(source, script, sql, limits, backwards), limits
                     )
-                except (EOFError, BrokenPipeError):
+                except EOFError, BrokenPipeError:
                     self.close()
                     if last:
                         raise SqlError("died", "the SQL worker exited while running the query") from None
@@ -165,7 +165,7 @@ class SqlProcess:
         try:
             _send(worker, {"files": [str(file.path) for file in self._files]}, deadline)
             read_layers(_receive(worker, _HELLO_BYTES, deadline))
-        except (EOFError, BrokenPipeError, ValueError):
+        except EOFError, BrokenPipeError, ValueError:
             raise SandboxError("the sandbox process exited before it was ready") from None
         except TimeoutError:
             raise SandboxError(f"the sandbox process did not start within {START_SECONDS:g} s") from None
@@ -239,7 +239,7 @@ def _read_answer(body: bytes, limits: SqlLimits) -> list[Row]:
         rows.columns = tuple(map(str, message.get("columns", ())))
     except SqlError:
         raise
-    except (ValueError, TypeError, KeyError, RecursionError, MemoryError):
+    except ValueError, TypeError, KeyError, RecursionError, MemoryError:
         raise SqlError("died", "the SQL worker returned a malformed result") from None
     if len(rows) > limits.rows:
         raise SqlError("died", f"the SQL worker returned too many rows ({len(rows)})")

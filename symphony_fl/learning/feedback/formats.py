@@ -83,7 +83,7 @@ def _read_native(values: Mapping[str, Any], provenance: Provenance) -> Record:
     signature = values.get("signature", "")
     try:
         signature_bytes = bytes.fromhex(signature)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise RecordError("signature: must be hexadecimal") from None
     make: Callable[..., Content] = kind
     content = make(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 from jinja2 import TemplateError
 
@@ -13,10 +12,8 @@ from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.model.tokenizer import Tokenizer
 from symphony_fl.learning.prompts.task_form import TaskForm
 
-C = TypeVar("C", bound=Content)
 
-
-def readable_contents(contents: Sequence[C], base: Base, form: TaskForm, answer: int) -> list[C]:
+def readable_contents[C: Content](contents: Sequence[C], base: Base, form: TaskForm, answer: int) -> list[C]:
     """Return the contents that the model can train on.
 
     The prompt must fit the context together with each completion and its end token, and with ``answer``

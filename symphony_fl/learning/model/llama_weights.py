@@ -139,7 +139,7 @@ def read_llama(folder: Path) -> LlamaWeights | None:
     """Read float32 weights from a transformers folder, or return None if the model is not supported."""
     try:
         config = _upgrade_config(json.loads((folder / "config.json").read_text()))
-    except (OSError, ValueError, KeyError, TypeError, ZeroDivisionError):
+    except OSError, ValueError, KeyError, TypeError, ZeroDivisionError:
         return None
     if not _is_supported(config) or not (folder / _FILE).is_file():
         return None

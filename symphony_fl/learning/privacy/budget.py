@@ -70,7 +70,7 @@ def read_budget(folder: Path) -> Budget:
     check_file_version(path)
     try:
         return Budget.model_validate_json(read_file(path))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise FormatError(
             f"{path}: is corrupt, so the privacy spending is unknown; restore it, or delete it to forget both "
             "the spending and the limit"

@@ -10,11 +10,8 @@ import math
 import secrets
 from collections import Counter
 from collections.abc import Iterable
-from typing import TypeVar
 
 from symphony_fl.learning.privacy.accounting import Cost
-
-Key = TypeVar("Key")
 
 
 def draw_noise(epsilon: float) -> int:
@@ -33,7 +30,7 @@ def compute_threshold(cost: Cost) -> int:
     return 1 + math.ceil(math.log(1 / cost.delta) / cost.epsilon)
 
 
-def release_frequent(keys: Iterable[Key], cost: Cost) -> Counter[Key]:
+def release_frequent[Key](keys: Iterable[Key], cost: Cost) -> Counter[Key]:
     """Return the noisy counts of the frequent keys, given at most one per unit, in an order that hides the rows'."""
     counts = Counter(keys)
     threshold = compute_threshold(cost)

@@ -35,7 +35,7 @@ def score_completions(
             own_ids = None if ids is None else [ids[row] for row in rows]
             rewards[rows], scores[rows] = skill.score(own_tasks, own_texts, own_ids, step)
         else:
-            rewards[rows] = list(map(skill.verify, own_tasks, own_texts))
+            rewards[rows] = list(map(skill.verify, own_tasks, own_texts, strict=True))
             scores[rows] = np.where(np.isfinite(rewards[rows]), rewards[rows].clip(0.0, 1.0), math.nan)
     return rewards, scores
 

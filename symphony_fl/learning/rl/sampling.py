@@ -456,6 +456,7 @@ def answer_greedily(
             rollout.confidences(),
             map(len, ids),
             rollout.find_unfinished(max_new_tokens, (tokenizer.eos_token_id, *end_ids)),
+            strict=True,
         )
         yield from zip(batch, answers, strict=True)
 

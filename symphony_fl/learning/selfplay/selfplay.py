@@ -240,7 +240,7 @@ class _StepProposer(ProposalScoring):
         while len(tasks := _select_solvable(written)) < self.wanted and len(written) < budget:
             requests = self.form.requests(rng, min(self.wanted - len(tasks), budget - len(written)), tasks)
             rollouts.append(gradient.sample([one.prompt for one in requests], 1, seed + len(rollouts)))
-            written += map(self.form.read, requests, rollouts[-1].texts)
+            written += map(self.form.read, requests, rollouts[-1].texts, strict=True)
         return rollouts, written
 
 

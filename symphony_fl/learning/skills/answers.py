@@ -320,7 +320,7 @@ def _parse_cases(answer: str) -> list[Any]:
         valid = len(cases) <= MAX_CASES and all(
             isinstance(arguments, list) and is_plain(arguments) for arguments, _ in cases
         )
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return []
     return list(cases) if valid else []
 

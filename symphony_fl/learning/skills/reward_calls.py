@@ -81,7 +81,7 @@ class RewardCaller:
                 return result
         try:
             return self._call_trl(batch, hooks)
-        except (TypeError, AttributeError, LookupError, AssertionError, ValueError):
+        except TypeError, AttributeError, LookupError, AssertionError, ValueError:
             result = self._try_messages(batch, hooks)
             if self._reads_messages:
                 return result

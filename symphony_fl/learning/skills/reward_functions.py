@@ -232,7 +232,7 @@ def check_rewards(entry: str, result: Any, count: int) -> dict[int, float]:
             continue
         try:
             finite = math.isfinite(value)
-        except (TypeError, ValueError, OverflowError, RuntimeError):
+        except TypeError, ValueError, OverflowError, RuntimeError:
             finite = False
         if not finite:
             raise RewardError(

@@ -32,7 +32,7 @@ def find_json(text: str, *, whole: bool = False) -> Any:
         return None
     try:
         value, end = _DECODER.raw_decode(text, opening.start())
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if whole and (text[: opening.start()] + text[end:]).strip("` \r\n\t").lower() not in ("", "json"):
         return None

@@ -106,7 +106,7 @@ def translate_tools(model: TextModel, form: TaskForm, system: str, bos: str) -> 
         turn = _translate_turn(tool_format, reply_end)
         results = _split(decode(tool_format.encode_results([("sample", _TEXT)] * 2)), [_TEXT] * 2)
         user_start, _ = _split(decode(tool_format.encode_follow_up(_TEXT)), [_TEXT])
-    except (ValueError, TemplateError):
+    except ValueError, TemplateError:
         return None
     if "sample" in "".join(results):  # Ollama's clients need not name a result's tool
         return None

@@ -19,7 +19,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from symphony_fl import refusals
 from symphony_fl.identity.canonical import pack, unpack
@@ -34,8 +34,6 @@ MAX_COST = 1e6
 _OVERHEAD = 256  # maximum bytes of an award or answer besides its payload
 _VERSION = 1
 _BID, _AWARD, _ANSWER = (f"symphony-fl/{name}/1\0".encode() for name in ("bid", "award", "answer"))
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -210,7 +208,7 @@ def check_payload(payload: bytes) -> None:
         raise ValueError(f"payload of {len(payload)} bytes: must be at most {PAYLOAD_LIMIT}")
 
 
-def _parse_fields(kind: str, read: Callable[[], T]) -> T:
+def _parse_fields[T](kind: str, read: Callable[[], T]) -> T:
     """Return `read()`, converting its TypeError or ValueError to Malformed for a message of this `kind`."""
     try:
         return read()

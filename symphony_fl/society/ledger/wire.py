@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from symphony_fl.identity.canonical import pack, unpack
 from symphony_fl.identity.did_key import did_from_public_key, public_key_from_did
@@ -34,7 +34,6 @@ MAX_LISTED = 1024  # maximum length of each list in a message
 MAX_FORKS = 8  # proofs of forks in a message, and as many disputes: checking one reads a log
 
 _VERSION = 1
-_T = TypeVar("_T")
 
 
 @dataclass(frozen=True)
@@ -166,7 +165,7 @@ def read_cosignature(row: Any) -> Cosignature:
     )
 
 
-def checked(what: str, read: Callable[[], _T]) -> _T:
+def checked[T](what: str, read: Callable[[], T]) -> T:
     """Call `read` and return its result, converting parsing errors to Malformed."""
     try:
         return read()
@@ -232,7 +231,7 @@ def _read_node(value: Any) -> bytes:
     return _check_bytes(value, HASH_BYTES)
 
 
-def _read_list(rows: Any, read: Callable[[Any], _T], most: int = MAX_LISTED) -> tuple[_T, ...]:
+def _read_list[T](rows: Any, read: Callable[[Any], T], most: int = MAX_LISTED) -> tuple[T, ...]:
     """Parse each row with `read`. Raises ValueError unless `rows` is a list of at most `most`."""
     if not isinstance(rows, list) or len(rows) > most:
         raise ValueError(f"must be a list of at most {most}")

@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
-
 PASSED = 4  # maximum times that the oldest request is passed over
 
-T = TypeVar("T")
 
-
-class Line(Generic[T]):
+class Line[T]:
     """A queue that serves the highest precedence first, but the oldest request after at most `PASSED` others.
 
     A request with k older ones is thus served within (k + 1) (PASSED + 1) takes, regardless of later arrivals.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 
 from symphony_fl.identity.endorsements import Measurement, seal_endorsement
 from symphony_fl.society.beacons.contract import MAX_COST, Terms, digest_of
@@ -14,7 +14,6 @@ from symphony_fl.society.ledger.standing import Evidence, Outcomes
 
 Unit = Literal["none", "answers", "seconds"]
 """The unit of prices: nothing, one per answer, or an answer's duration."""
-T = TypeVar("T")
 MOST = 4096  # maximum agents tracked
 GROWTH = 1.1  # record a total again once it has grown by this factor, so that the log grows logarithmically
 
@@ -94,7 +93,7 @@ class Settlements:
         self.done, self._recorded = dict(state["done"]), dict(state["recorded"])
 
 
-def _update_total(totals: Mapping[str, T], agent: str, value: T) -> dict[str, T]:
+def _update_total[T](totals: Mapping[str, T], agent: str, value: T) -> dict[str, T]:
     """Return a copy with the agent's total set, evicting the least recently updated beyond `MOST`."""
     others = [(other, total) for other, total in totals.items() if other != agent]
     return dict([*others, (agent, value)][-MOST:])

@@ -118,7 +118,7 @@ def _is_source(name: str, schema: Schema, folder: Path) -> bool:
         return name == schema.source
     try:
         return (folder / Path(name).expanduser()).samefile(schema.source)
-    except (OSError, ValueError, RuntimeError):  # no such file, an invalid name, or an unknown `~user`
+    except OSError, ValueError, RuntimeError:  # no such file, an invalid name, or an unknown `~user`
         return False
 
 
@@ -226,7 +226,7 @@ def _read_result(value: Any) -> list[list[Any]]:
             raise RowError(f"write a result of over {MAX_PYTHON_CHARS:,} characters as JSON")
         try:
             value = json.loads(json.dumps(ast.literal_eval(value.strip())))
-        except (ValueError, TypeError, SyntaxError, RecursionError, MemoryError):
+        except ValueError, TypeError, SyntaxError, RecursionError, MemoryError:
             if value.rstrip().endswith(")]"):  # anything else may be a cell's text
                 raise RowError(
                     'the result is not a list of plain values; write it as JSON, such as [["Ada", 3]]'

@@ -119,7 +119,7 @@ def _resolve(schema: Schema, query: str, forks: Forks, look_up: LookUp | None) -
         sql = split_contradiction(tree).sql("sqlite")
     except MissingLink as error:
         return Resolved(query, problem=str(error))
-    except (SqlglotError, RecursionError, LookupError):
+    except SqlglotError, RecursionError, LookupError:
         return Resolved(query)
     return Resolved(
         query if sql == written else sql,

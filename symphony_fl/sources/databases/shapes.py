@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from itertools import pairwise
-from typing import TypeVar
 
 import numpy as np
 
@@ -15,7 +14,6 @@ from symphony_fl.sources.databases.queries import Filter, Query
 from symphony_fl.sources.databases.schema import Schema, is_nameable
 from symphony_fl.sources.databases.tables import Column, Link, Table
 
-T = TypeVar("T")
 _ORDERED = ("number", "year", "date")
 _AGGREGATES = {"number": ("MIN", "MAX", "AVG", "SUM"), "year": ("MIN", "MAX", "AVG"), "date": ("MIN", "MAX")}
 _MAX_DISTINCT_SHARE = 0.8  # of the cells of a column that groups
@@ -37,7 +35,7 @@ class NoQuery(Exception):
     """The drawn table or row has no query of the shape."""
 
 
-def choose(rng: np.random.Generator, options: Sequence[T]) -> T:
+def choose[T](rng: np.random.Generator, options: Sequence[T]) -> T:
     """Return a random option. Raises NoQuery if there is none."""
     if not options:
         raise NoQuery

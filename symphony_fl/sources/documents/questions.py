@@ -72,7 +72,7 @@ def _list_questions(articles: Table) -> Iterator[dict[str, Any]]:
                 }
                 for entry in paragraph.get("qas") or [{}]:
                     yield passage | {"question": entry.get("question"), "answers": entry.get("answers")}
-        except (KeyError, TypeError, AttributeError):
+        except KeyError, TypeError, AttributeError:
             raise DataError(
                 f"{articles.source}, article {row_number}: `paragraphs` must be a list of objects with `context` and "
                 "`qas`, as in SQuAD"

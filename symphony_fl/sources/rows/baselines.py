@@ -30,8 +30,8 @@ def score_baselines(skill: PromptAnswer, tasks: Sequence[Task]) -> dict[str, flo
     if len(counts) > 1:
         linear = _classify(_list_inputs(skill, training), labels, _list_inputs(skill, tasks))
     return {
-        "commonest": fmean(map(skill.verify, tasks, commonest)),
-        "linear": fmean(map(skill.verify, tasks, linear)),
+        "commonest": fmean(map(skill.verify, tasks, commonest, strict=True)),
+        "linear": fmean(map(skill.verify, tasks, linear, strict=True)),
     }
 
 

@@ -76,7 +76,7 @@ def read_json(path: Path) -> Any:
         raise ToolkitError(f"--tools {path}: {error.strerror}") from None
     except json.JSONDecodeError as error:
         raise ToolkitError(f"--tools {path}, line {error.lineno}: is not valid JSON: {error.msg}") from None
-    except (UnicodeError, RecursionError):
+    except UnicodeError, RecursionError:
         raise ToolkitError(f"--tools {path}: cannot be read; save it as JSON in UTF-8") from None
 
 

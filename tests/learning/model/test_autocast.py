@@ -48,7 +48,7 @@ def test_padding_does_not_change_attention():
     expected = torch.nn.functional.scaled_dot_product_attention(*inputs, bias, enable_gqa=True)
     assert 0 < measure_error(actual.detach(), expected.detach()) < 0.01
     gradients = (torch.autograd.grad(one.square().sum(), inputs) for one in (actual, expected))
-    assert max(map(measure_error, *gradients)) < 0.02
+    assert max(map(measure_error, *gradients, strict=True)) < 0.02
 
 
 @pytest.mark.parametrize("layers", [0, 1])

@@ -16,7 +16,7 @@ def test_reordering_in_place_equals_copying(seed):
 
     for _ in range(60):
         new = torch.randn(2, count, 2, 1 + draw(3), 4, generator=generator)
-        assert all(map(torch.equal, plain.append(0, *new), cache.append(0, *new)))
+        assert all(map(torch.equal, plain.append(0, *new), cache.append(0, *new), strict=True))
         for _ in range(draw(3)):
             rows, before = draw(count, 1 + draw(8)), cache.layers[0][0]
             plain.batch_select_indices(rows)

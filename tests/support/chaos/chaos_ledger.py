@@ -48,7 +48,7 @@ class Watch:
                 if stamp == self._stamps.get(agent):
                     continue
                 state = Home(folder).load()
-            except (HomeError, OSError):
+            except HomeError, OSError:
                 continue
             self._stamps[agent] = stamp
             for round, outbox in (state.outbox if state else {}).items():

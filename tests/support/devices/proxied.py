@@ -113,7 +113,7 @@ class World:
 
 
 @asynccontextmanager
-async def world(folder: Path) -> AsyncGenerator[World, None]:
+async def world(folder: Path) -> AsyncGenerator[World]:
     """Everything in one event loop, over real TLS connections."""
     inner, outer, nodes = folder / "inner", folder / "outer", folder / "nodes"
     for made in (inner, outer, nodes):

@@ -35,7 +35,7 @@ class Tree:
         for process in living:
             try:
                 self.commands.add("\0".join(process.cmdline()))
-            except (psutil.NoSuchProcess, psutil.ZombieProcess):
+            except psutil.NoSuchProcess, psutil.ZombieProcess:
                 continue
         return living
 
@@ -46,7 +46,7 @@ class Tree:
             try:
                 name = process.name()
                 sockets = process.net_connections(kind="inet")
-            except (psutil.NoSuchProcess, psutil.ZombieProcess):
+            except psutil.NoSuchProcess, psutil.ZombieProcess:
                 continue
             found |= {
                 (name, item.laddr.ip.removeprefix("::ffff:"), item.laddr.port)
@@ -73,5 +73,5 @@ def await_it(tree: Tree, there: Callable[[], bool], process: subprocess.Popen[by
 def _name(process: psutil.Process) -> str:
     try:
         return str(process.name())
-    except (psutil.NoSuchProcess, psutil.ZombieProcess):
+    except psutil.NoSuchProcess, psutil.ZombieProcess:
         return ""

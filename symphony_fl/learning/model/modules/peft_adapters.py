@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import torch
 from transformers import PreTrainedModel
@@ -26,8 +26,6 @@ from symphony_fl.learning.model.modules.lean_peft import (
 from symphony_fl.learning.model.modules.target_layers import adaptable, beside_text, check_targets, unfit
 
 _ADAPTER = "default"
-
-Module = TypeVar("Module", bound=torch.nn.Module)
 
 
 def attach(model: PreTrainedModel, settings: AdapterSettings) -> PeftModel:
@@ -127,7 +125,7 @@ def adapter_off(model: PeftModel) -> Iterator[None]:
             parameter.requires_grad_(False)
 
 
-def share_weights(model: Module) -> Module:
+def share_weights[Module: torch.nn.Module](model: Module) -> Module:
     """Copy a module tree while sharing its parameters and buffers.
 
     Changes to the copy's modules, configuration or adapters do not affect the original.

@@ -484,7 +484,7 @@ class PromptAnswer:
         `reward`, a score is the reward rescaled from `reward_range` and clipped.
         """
         if self.rewards is None:
-            scores = list(map(self.verify, tasks, texts))
+            scores = list(map(self.verify, tasks, texts, strict=True))
             return scores, scores
         prompts: list[Any] = [task.prompt for task in tasks]
         if any(task.example is not None and task.example.messages for task in tasks):
@@ -508,7 +508,7 @@ class PromptAnswer:
             source=self.name,
         )
         if self.metric != "reward":
-            return rewards, list(map(self.verify, tasks, texts))
+            return rewards, list(map(self.verify, tasks, texts, strict=True))
         low, high = self.reward_range
         scaled = [0.0 if math.isnan(reward) else (reward - low) / (high - low) for reward in rewards]
         return rewards, np.clip(scaled, 0.0, 1.0).tolist()

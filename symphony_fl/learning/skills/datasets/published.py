@@ -48,7 +48,7 @@ def _convert_hotpot_row(row: Any) -> Any:
             },
             "context": {"title": [title for title, _ in context], "sentences": [text for _, text in context]},
         }
-    except (KeyError, TypeError, ValueError):  # the format's check reports the error
+    except KeyError, TypeError, ValueError:  # the format's check reports the error
         return row
 
 

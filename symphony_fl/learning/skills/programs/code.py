@@ -218,7 +218,7 @@ def _parse_calls(text: str) -> list[str]:
     """
     try:
         node = ast.parse(text.strip().rstrip(".,;"), mode="eval").body
-    except (SyntaxError, ValueError, RecursionError, MemoryError):
+    except SyntaxError, ValueError, RecursionError, MemoryError:
         raise PythonError("unparsable", f"{text[:80]!r} is not a list of calls to f") from None
     calls = node.elts if isinstance(node, ast.Tuple) else [node]
     argument_lists = []

@@ -259,7 +259,7 @@ class EnvironmentSkill(PromptAnswer):
         if judged:
             rewards[judged] = self._judge([tasks[i] for i in judged], [episodes[i] for i in judged], step)
         if self.metric != "reward":
-            return rewards.tolist(), list(map(self.verify, tasks, texts))
+            return rewards.tolist(), list(map(self.verify, tasks, texts, strict=True))
         return rewards.tolist(), np.nan_to_num((rewards - low) / (high - low)).clip(0, 1).tolist()
 
     def _judge(self, tasks: Sequence[Task], episodes: Sequence[Episode], step: int) -> list[float]:
