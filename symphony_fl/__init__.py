@@ -18,7 +18,7 @@ launch/      run launch and monitoring       edge/        devices and networks
 experiment/  the paper's section 6           benchmarks/  component benchmarks
 data/        readers and partitions          training/    from a dataset to a recipe
 cli/         the `symphony` command          flower/      gossip for other Flower apps
-sources/     rows, documents, databases      stored/      data of earlier releases
+sources/     rows, documents, databases      stored/      conversion of stored data
 tools/       a user's tools and episodes
 toy/         the bundled plug-in             examples/    data for the documentation's examples
 

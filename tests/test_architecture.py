@@ -320,6 +320,17 @@ def test_general_code_does_not_name_the_toy_model():
     assert users == {"config.learning", "experiment.paradigms", "cli.experiment", "cli.runs"}
 
 
+def test_only_stored_names_an_earlier_release():
+    mention = re.compile(
+        r"(?i)\b(releases? 0\.\d|(earlier|older|old|previous) releases?|(against|of|in|since) 0\.\d\.\d)"
+    )
+    assert mention.search("A run of release 0.4") and mention.search("programs written against 0.2.0")
+    files = [
+        path for folder in OURS for path in _files(folder) if "stored" not in path.relative_to(ROOT).parts
+    ]
+    assert [path for path in files if mention.search(path.read_text(encoding="utf-8"))] == []
+
+
 def test_the_library_does_not_import_the_app() -> None:
     _forbid("symphony_fl", "strategies", "clients", "ray")
 

@@ -12,7 +12,6 @@ import math
 import numpy as np
 
 from symphony_fl.build.components import largest_step, recipe_density
-from symphony_fl.config.learning import SelfPlayOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.exchange.messages.session import Update
 from symphony_fl.exchange.rules.rule import Offer
@@ -42,20 +41,14 @@ class Bounds:
         self.owed = OWED
         if recipe.aggregates:
             self.owed = min(OWED, math.ceil(1 / recipe_density(recipe, initial.size).at(0)))
-        play = recipe.selfplay
-        self.bootstrap = (
-            play.bootstrap * play.bootstrap_rate
-            if isinstance(play, SelfPlayOptions) and play.bootstrap_round
-            else 0.0
-        )
 
     def largest(self, round: int) -> float:
         """Return the limit on a coordinate's absolute change in an update of `round`.
 
-        It is the bootstrap's change plus that of at most `OWED` rounds. If updates hold values instead of differences,
+        It is the change of at most `OWED` rounds. If updates hold values instead of differences,
         the change is from the initial adapter, over max(`OWED`, `round`) rounds.
         """
-        return self.bootstrap + self.step * (max(OWED, round) if self.values else self.owed)
+        return self.step * (max(OWED, round) if self.values else self.owed)
 
     def kept(self, offer: Offer, round: int) -> Offer:
         """Return the outgoing update with each coordinate's change clipped to `largest(round)`."""

@@ -33,11 +33,6 @@ def is_excluded(state: State, author: int, round: int) -> bool:
     return any(agent_id == author and round >= first for agent_id, first in state.excluded.values())
 
 
-def counts(state: State, author: int, round: int, signer: bytes, settled: int) -> bool:
-    """Negate `is_excluded`, for programs of earlier releases. Neither `signer` nor `settled` matters."""
-    return not is_excluded(state, author, round)
-
-
 def exclude(state: State, author: int, round: int, both: tuple[bytes, bytes]) -> bool:
     """Ignore an agent's updates from `round` on, and store `both` conflicting envelopes in `state` as evidence.
 

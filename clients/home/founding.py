@@ -18,7 +18,7 @@ from symphony_fl.config.received import NotPlainError, read_plain
 from symphony_fl.errors import LocalError
 from symphony_fl.storage.folders import read_file, write_atomically
 from symphony_fl.storage.versions import add_version, check_version
-from symphony_fl.stored.recipes import compute_legacy_digest
+from symphony_fl.stored.recipes import compute_stored_digest, is_flat_recipe
 
 FOUNDING = "founding.json"
 NOT_GREETED = "run: this agent has not joined a run with that name"
@@ -52,17 +52,12 @@ def found(folder: Path, run: str, recipe_json: str, *, has_state: bool, pinned: 
             f"{path}: this state directory belongs to {owner}, not to {run!r} with the received recipe",
             "run: the agent's state directory with that name belongs to another run or recipe",
         )
-    elif _is_translation(recipe_json, stored["recipe_json"]):
-        return  # the owner may have pinned the digest of the original text
+    elif read_plain(stored["recipe_json"], Recipe).to_json() == recipe_json:
+        return  # the same settings; the owner may have pinned the digest of the stored text
     values = add_version(founding | {"sha256": _compute_checksum(founding)}, FOUNDING)
     if pinned and path.exists():
         values["pinned"] = pinned
     write_atomically(path, json.dumps(values, indent=1).encode())
-
-
-def _is_translation(received: str, stored: str) -> bool:
-    """Return whether `stored` is an older release's JSON for the same recipe as `received`."""
-    return bool(compute_legacy_digest(stored)) and read_plain(stored, Recipe).to_json() == received
 
 
 def continues_pinned_recipe(folder: Path, digest: str, recipe_json: str) -> bool:
@@ -72,7 +67,7 @@ def continues_pinned_recipe(folder: Path, digest: str, recipe_json: str) -> bool
     stored = read_founding(folder)["recipe_json"]
     return _can_resume(recipe_json, stored) and digest in (
         read_plain(stored, Recipe).digest,
-        compute_legacy_digest(stored),
+        compute_stored_digest(stored),
         json.loads(read_file(folder / FOUNDING)).get("pinned"),
     )
 
@@ -100,8 +95,8 @@ def read_founding(folder: Path) -> dict[str, str]:
         values = json.loads(read_file(path))
         check_version(values, path, error=HomeError)
         founding = {name: str(values[name]) for name in ("run", "recipe_json")}
-        is_legacy = "sha256" not in values and compute_legacy_digest(founding["recipe_json"])
-        if not is_legacy and values["sha256"] != _compute_checksum(founding):
+        has_checksum = "sha256" in values or not is_flat_recipe(founding["recipe_json"])
+        if has_checksum and values["sha256"] != _compute_checksum(founding):
             raise ValueError("checksum mismatch")
     except (OSError, ValueError, KeyError, TypeError, RecursionError) as error:
         raise HomeError(f"{path}: corrupt ({error}); {AGAIN}") from None

@@ -25,7 +25,7 @@ MAX_HOMES = 64  # stored runs per device; bounds the disk space that a server ca
 def locate_node_home(node: Path, run: str) -> Home:
     """Return a run's state directory in the folder of a stock SuperNode.
 
-    Earlier releases stored a single run in the folder itself. That run resumes in place.
+    A run that is stored in the folder itself resumes in place.
     """
     if (node / FOUNDING).exists() and read_founding(node)["run"] == run:
         return Home(node)

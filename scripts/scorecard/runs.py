@@ -25,20 +25,14 @@ from symphony_fl.storage.versions import read_result
 from symphony_fl.training.defaults import AGENTS
 
 _SECTIONS = {"adapter", "learner", "exchange", "topology", "curriculum", "selfplay", "reward"}
-_ROW_SETTINGS = {
-    "grammar",
-    "candidates",
-    "linking",
-    "warm_start",
-    "max_turns",
-    "turn_tokens",
-    "observation_tokens",
-}
+_DATABASE_SETTINGS = {"grammar", "candidates", "linking"}
+_EPISODE_SETTINGS = {"warm_start", "max_turns", "turn_tokens", "observation_tokens"}
 
 
 def select_settings(recipe: Recipe) -> dict[str, Any]:
     """Return the settings of a recipe that determine its learning."""
-    rows = recipe.tasks.rows[0].model_dump(include=_ROW_SETTINGS)
+    options = recipe.tasks.rows[0]
+    rows = options.model_dump(include=_DATABASE_SETTINGS if options.is_database else _EPISODE_SETTINGS)
     privacy = (
         {"privacy": recipe.privacy.model_dump(exclude={"units", "noise"})} if recipe.privacy.epsilon else {}
     )

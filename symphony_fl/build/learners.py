@@ -102,7 +102,7 @@ def recipe_start(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.nda
         start = np.stack([load_adapter(folder, policy.layout) for folder in folders]).mean(0)
         return start, start_base(policy, start)
     source = find_starting_source(recipe)
-    bootstrap = source.build_warm_start(recipe) if source else _build_bootstrap(recipe, round=0)
+    bootstrap = source.build_warm_start(recipe) if source else _build_bootstrap(recipe)
     if recipe.privacy.has_public_start:
         bootstrap = build_public_start(recipe)
     if bootstrap is None:
@@ -113,15 +113,12 @@ def recipe_start(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.nda
     return start, start_base(policy, start)
 
 
-def _build_bootstrap(recipe: Recipe, round: int) -> Bootstrap | None:
-    """Return the supervised phase that teaches the proposal format, or None unless the recipe runs it in `round`.
-
-    Round 0 means as part of the initial adapter.
-    """
+def _build_bootstrap(recipe: Recipe) -> Bootstrap | None:
+    """Return the supervised phase that teaches the proposal format, or None if the recipe has none."""
     options = recipe.selfplay
     if not isinstance(options, SelfPlayOptions) or recipe.tasks.rows or recipe.adapter.start:
         return None
-    if not options.bootstrap or options.bootstrap_round != round:
+    if not options.bootstrap:
         return None
     from symphony_fl.learning.selfplay.bootstrap import Bootstrap
 
@@ -149,7 +146,6 @@ def start_name(recipe: Recipe, agent: int = 0) -> str:
     if not is_warm and (
         not isinstance(options, SelfPlayOptions)
         or not options.bootstrap
-        or options.bootstrap_round
         or recipe.adapter.start
         or (recipe.tasks.rows and not find_proposing_source(recipe))
     ):
@@ -227,8 +223,7 @@ def recipe_learner(
         play = _build_selfplay_settings(recipe)
         skills = [skill for skill in map(get_skill, parts) if isinstance(skill, ProposingSkill)]
         network = shared, _build_baseline(recipe, shared), received, parts, _build_probes(recipe, seed)
-        bootstrap = _build_bootstrap(recipe, round=1)
-        return SelfPlay(policy, skills, memory, settings, play, seed, *network, start, bootstrap)
+        return SelfPlay(policy, skills, memory, settings, play, seed, *network, start)
     sampler = recipe_sampler(recipe, agent, memory, seed, shared)
     if isinstance(recipe.learner, TRLOptions):
         from symphony_fl.learning.rl.trl_grpo import TRLGRPO  # takes many seconds and half a gigabyte

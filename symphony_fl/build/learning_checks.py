@@ -125,10 +125,6 @@ def check_selfplay(recipe: Recipe) -> None:
         raise RecipeError(
             f"memory.replay = {recipe.memory.replay}: must be 0 for {named}, which trains on proposed tasks"
         )
-    if options.bootstrap_round and (options.kl or recipe.strategy.name == "centralized"):
-        raise RecipeError(
-            "selfplay.bootstrap_round = 1: must be 0 with selfplay.kl or strategy 'centralized'"
-        )
     if options.kl and not options.weight:
         raise RecipeError(f"selfplay.kl = {options.kl}: must be 0 when selfplay.weight is 0")
     if (

@@ -23,6 +23,7 @@ from symphony_fl.environment import hide_password
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.base import ChatSkill, SkillError
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+from symphony_fl.stored.added_options import is_unset
 
 
 def check_rows(recipe: Recipe) -> None:
@@ -65,7 +66,6 @@ def check_rows(recipe: Recipe) -> None:
 
 def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
     """Raise RecipeError for an option of `rows` that is invalid, conflicts with another or has no effect."""
-    default = RowsOptions()
     owners = len(list_owners(recipe, rows.name))
     bounds = rows.reward_range
     labels = {label.casefold() for label in rows.labels}
@@ -110,7 +110,7 @@ def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
         ),
         *source.list_constraints(rows),
     ):
-        if not valid and getattr(rows, key) != getattr(default, key):
+        if not valid and not is_unset(rows, key):
             public = f"tasks.rows.{key}: {fix}"  # the value may be that of a device's owner
             raise RecipeError(f"tasks.rows.{key} = {getattr(rows, key)!r:.200}: {fix}", public)
     try:

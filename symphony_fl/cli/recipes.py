@@ -116,7 +116,7 @@ def _dump_resolved(name: str, settings: Sequence[str]) -> str:
     from symphony_fl.config.recipe import dump_yaml, load_recipe
 
     recipe = load_recipe(name, settings)
-    text = dump_yaml(recipe.model_dump())
+    text = dump_yaml(recipe.to_saved_values())
     return f"# digest {recipe.digest}\n{text}"
 
 

@@ -22,7 +22,7 @@ def runs(
         list[Path] | None,
         typer.Argument(
             metavar="[DIR]...",
-            help="Also search these directories, for runs that were moved or that an earlier release made.",
+            help="Also search these directories, for runs that were moved or are not in the index.",
             show_default=False,
         ),
     ] = None,

@@ -287,13 +287,6 @@ class SelfPlayOptions(ComponentOptions):
     bootstrap: int = option(100, "supervised steps that teach the initial adapter the proposal format", low=0)
     bootstrap_batch: int = option(32, "bootstrap batch size; half are proposals", low=2, high=4096)
     bootstrap_rate: float = option(0.01, "initial bootstrap learning rate; decays to 0", above=0, high=1)
-    bootstrap_round: int = option(
-        0,
-        "0: the bootstrap is part of the initial adapter; 1: each agent runs it in round 1, as in release 0.1, "
-        "and a sparse exchange loses most of it",
-        low=0,
-        high=1,
-    )
     group: int = option(4, "proposals per skill and difficulty drawn", low=2)
     weight: float = option(0.1, "weight of the proposer loss relative to the solver loss", low=0, high=10)
     kl: float = option(

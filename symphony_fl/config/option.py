@@ -11,6 +11,8 @@ from pydantic_core import CoreSchema, PydanticCustomError, core_schema
 
 from symphony_fl import registry
 
+_STORED: dict[str, Any] = {"stored": True}
+
 
 def option(
     default: Any, doc: str, *, low: float | None = None, high: float | None = None, above: float | None = None
@@ -22,6 +24,11 @@ def option(
     if isinstance(default, list):
         return Field(default_factory=lambda: list(default), description=doc)
     return Field(default=default, description=doc, ge=low, le=high, gt=above)
+
+
+def stored_value(default: Any) -> Any:
+    """Declare a field that recipes store, but that is not an option: only stored runs have another value."""
+    return Field(default=default, json_schema_extra=_STORED)
 
 
 class Options(BaseModel):
@@ -37,7 +44,10 @@ class Options(BaseModel):
 
 def get_options(schema: type[Options]) -> dict[str, FieldInfo]:
     """Return the fields of a section that a user can set."""
-    return {name: field for name, field in schema.model_fields.items() if not field.exclude}
+    fields = schema.model_fields.items()
+    return {
+        name: field for name, field in fields if not (field.exclude or field.json_schema_extra == _STORED)
+    }
 
 
 class ComponentOptions(Options):

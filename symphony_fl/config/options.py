@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 from typing import Annotated, Any, Literal
 
@@ -35,7 +34,7 @@ from symphony_fl.config.strategy import (
     VirtualClockOptions,
 )
 from symphony_fl.config.tracking import TrackingOptions
-from symphony_fl.stored.added_options import ADDED, VERSION, dump_stable
+from symphony_fl.stored.added_options import ADDED, VERSION, dump_stable, hash_values
 
 MAX_INVITED = 128
 
@@ -105,7 +104,7 @@ class Recipe(Options):
         "",
         exclude=True,
         pattern="^([0-9a-f]{16})?$",
-        description="identity of a run that an older release began",
+        description="identity of a run whose recipe was converted",
     )
 
     # Set by `select_cohort`: its index, and the first cohort's settings.
@@ -250,6 +249,10 @@ class Recipe(Options):
             return _dump_json(dump_stable(self))
         return self._dump_versioned(self.select_cohort(0).model_dump())
 
+    def to_saved_values(self) -> dict[str, Any]:
+        """Return every value with the format's version, for a recipe file that no changed default can affect."""
+        return {"version": VERSION} | self.select_cohort(0).model_dump()
+
     def to_portable_json(self) -> str:
         """Return `to_json` without unused added options. Signed manifests hold this form, since it stays the same."""
         if self.version == 1:
@@ -263,7 +266,7 @@ class Recipe(Options):
     @property
     def digest(self) -> str:
         """Fingerprint of all settings, as 16 hex digits. It stays the same when a release adds options."""
-        return _hash_values(dump_stable(self.select_cohort(0)))
+        return hash_values(dump_stable(self.select_cohort(0)))
 
     @property
     def identity(self) -> str:
@@ -271,7 +274,7 @@ class Recipe(Options):
         if self.version == 1:
             return self.digest
         first, *others = (one.model.model_dump(include={"name", "revision"}) for one in self.list_cohorts())
-        return self.stored_identity or _hash_values(
+        return self.stored_identity or hash_values(
             {
                 "model": [first, *others] if others else first,
                 "adapter": {key: value for key, value in dump_stable(self.adapter).items() if key != "start"},
@@ -295,8 +298,3 @@ ADDED[Recipe] = {"privacy": {}, "cohorts": {}}  # here, because `added_options.p
 def _dump_json(values: dict[str, Any]) -> str:
     """Return canonical JSON: sorted keys and no spaces."""
     return json.dumps(values, sort_keys=True, separators=(",", ":"))
-
-
-def _hash_values(values: dict[str, Any]) -> str:
-    """Return the first 16 hex digits of the SHA-256 of the values' canonical JSON."""
-    return hashlib.sha256(_dump_json(values).encode()).hexdigest()[:16]

@@ -34,7 +34,7 @@ from symphony_fl.errors import PublicError
 from symphony_fl.storage.adapter_files import AdapterFileError
 from symphony_fl.storage.cohort import read_cohort
 from symphony_fl.stored.added_options import VERSION, fill_added_options
-from symphony_fl.stored.recipes import is_stored_recipe, upgrade_recipe
+from symphony_fl.stored.recipes import is_stored_recipe, upgrade_recipe, upgrade_recipe_file
 
 RECIPES_FOLDER = Path(__file__).resolve().parents[2] / "recipes"
 _LEADING_ZERO = re.compile(r"[+-]?0[0-9_]+")
@@ -223,6 +223,7 @@ def _read_file(path: Path) -> dict[str, Any]:
     """Return a YAML recipe's values with `${...}` resolved. Raises LocalRecipeError if unreadable or malformed."""
     try:
         text = path.read_text(encoding="utf-8")
+        first_line = text.partition("\n")[0]
         node = yaml.compose(text, _LOADER)
         if not isinstance(node, yaml.MappingNode) or not node.value:
             raise LocalRecipeError(
@@ -236,7 +237,10 @@ def _read_file(path: Path) -> dict[str, Any]:
     except (OmegaConfBaseException, yaml.YAMLError, OSError, UnicodeDecodeError) as error:
         raise LocalRecipeError(f"recipe {str(path)!r}: {_format_error(error)}") from None
     assert isinstance(values, dict)
-    return {str(key): value for key, value in values.items()}
+    try:
+        return upgrade_recipe_file({str(key): value for key, value in values.items()}, first_line)
+    except ValueError as error:
+        raise LocalRecipeError(f"recipe {str(path)!r}: {error}") from None
 
 
 def _escape_templates(node: yaml.Node, key: str = "") -> None:
@@ -362,7 +366,7 @@ def _build(layers: Sequence[Layer], source: str, plugins: Sequence[str]) -> Reci
         for layer in layers:
             for key in ("version", "stored_identity"):
                 if key in layer.values and layer.version is None:
-                    raise NotPlainError(f"unknown key {key!r}; only a run's recipe.json has one")
+                    raise NotPlainError(f"unknown key {key!r}; only a run's complete recipe has one")
             if layer.version is not None:
                 fill_added_options(Recipe, layer.values)
             _check_texts(layer.values, prefix="")

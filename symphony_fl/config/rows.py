@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from typing import Literal
 
-from symphony_fl.config.option import Options, option
+from pydantic.json_schema import SkipJsonSchema
+
+from symphony_fl.config.option import Options, option, stored_value
 
 PROPOSER_INPUTS = {"unlabelled": ("votes",), "writer": ("queries", "requests")}
 """Options of rows, with the choices of `selfplay` that use them."""
@@ -66,8 +68,8 @@ class RowsOptions(Options):
     answer: str = option("", "column with the answer; empty: inferred")
     template: str = option("", "prompt template with column names in braces, such as 'Text: {text}'")
     layout: Literal["plain", "auto"] = option(
-        "plain",
-        "plain reads only prompt and answer; auto, which `symphony train` sets, also reads system, history, tools, "
+        "auto",
+        "plain reads only prompt and answer; auto also reads system, history, tools, "
         "options and reasoning, every reply of a conversation, and spelling variants of `labels`",
     )
     labels: list[str] = option([], "all possible answers of a classification task")
@@ -122,17 +124,12 @@ class RowsOptions(Options):
         "writer of a database's questions or of requests for tools: self, a chat model, or an OpenAI-compatible "
         "endpoint as URL#MODEL, which receives their names and values; empty: templates",
     )
-    linking: Literal["words", "auto", "full"] = option(
-        "words",
-        "format of a database's prompts; words shows up to 24 columns that match the question; auto shows up to 64 "
-        "whole, infers keys from values, and converts blanks and Unix times; full, which `symphony train` sets, also "
-        "prefers tables to views, shows every named text, and finds more keys",
-    )
-    grammar: Literal["templates", "composed", "business"] = option(
-        "templates",
-        "generated questions about a database; composed adds nested queries, set operations and HAVING, leaves the "
-        "joins to a program, and needs `candidates`; business also asks about periods, missing values, "
-        "two columns, revenue and self-joins",
+    # The format of a database's prompts, which an adapter keeps; see `sources/databases/linking.py`.
+    linking: SkipJsonSchema[Literal["words", "auto", "full"]] = stored_value("full")
+    grammar: Literal["templates", "business"] = option(
+        "business",
+        "generated questions about a database; business has nested queries, periods and ratios, leaves the joins to a "
+        "program, and needs `candidates`; templates gives simple queries that run as written",
     )
     public: bool = option(
         False, "the rows are public, so cohorts may exchange solutions of them (cohorts.share)"
@@ -142,7 +139,7 @@ class RowsOptions(Options):
         "values of a database, or of tools without rows, in training; invented: made-up ones under the real schema",
     )
     candidates: int = option(
-        0,
+        8,
         "queries per answer that are searched, completed from the schema and run, to vote by their results; "
         "0: one query, as written",
         low=0,
@@ -166,8 +163,8 @@ class RowsOptions(Options):
         "files or modules whose public functions are tools, file.py:NAME for some, or JSON of MCP servers or schemas",
     )
     episodes: Literal["plain", "auto"] = option(
-        "plain",
-        "auto, which `symphony train` sets, uses an environment's `done` and `close`, a file's framework tools, logs, "
+        "auto",
+        "auto uses an environment's `done` and `close`, a file's framework tools, logs, "
         "`follow_ups`, and all rows that share a prompt; plain does not",
     )
     kinds: list[str] = option(

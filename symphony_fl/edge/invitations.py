@@ -160,7 +160,7 @@ class Invitations:
         if len(key) > MAX_FILE or read_key(key) is None:
             raise NotInvited("no_key_of_a_node")
         name = _digest(token)
-        admitted = next(self._nodes.glob(f"invited-{name}.*pub"), None)  # release 0.2 did not add the number
+        admitted = next(self._nodes.glob(f"invited-{name}.*pub"), None)  # with or without a number
         if admitted is None:
             self._admit(self._folder / name, key)
         elif admitted.read_bytes() != key:

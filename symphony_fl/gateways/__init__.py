@@ -10,7 +10,6 @@ problems.py     errors as problem details (RFC 9457); log_lines.py: log sanitizi
 context.py      route dependencies: the gateway's components and the authenticated caller
 
 
-migrations/     Alembic revisions of the database
 limits/         per-caller resource limits
 routes/         the APIs: requests, ratings, OpenAI chat completions and Agent2Agent
 console/        the browser interface

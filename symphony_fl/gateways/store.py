@@ -11,9 +11,9 @@ from typing import Any, Final, Literal
 import sqlalchemy as sql
 from sqlalchemy.engine import Connection, Engine
 
-from symphony_fl.gateways.migrations.upgrade import upgrade_database
 from symphony_fl.requests.request import Chat, Request
 from symphony_fl.storage.private import EdgeError
+from symphony_fl.stored.gateway.upgrade import upgrade_database
 from symphony_fl.stored.requests import upgrade_chat
 
 MOST_LISTED = 100

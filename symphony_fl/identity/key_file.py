@@ -39,8 +39,8 @@ from symphony_fl.identity.rotation import (
 )
 from symphony_fl.refusals import Refusal
 from symphony_fl.storage.folders import read_file, secret_file, write_atomically
-from symphony_fl.storage.versions import add_version, check_version, read_state_version
-from symphony_fl.stored.states import CONVERTIBLE_VERSION
+from symphony_fl.storage.versions import add_version, check_version
+from symphony_fl.stored.states import has_only_convertible_states
 
 KEY_FILE = "key"
 RECORD_FILE = "identity.json"
@@ -108,7 +108,7 @@ def open_key_file(path: Path, *, accept: bool = False) -> KeyFile:
     folder = path.parent
     _check_folder(folder)
     record = Record() if accept else read_record(folder)
-    has_identity = bool(record.did) or (not accept and _has_state(folder))
+    has_identity = bool(record.did) or (not accept and bool(_list_states(folder)))
     if not os.path.lexists(path):
         if has_identity:
             raise KeyFileError(
@@ -118,7 +118,7 @@ def open_key_file(path: Path, *, accept: bool = False) -> KeyFile:
         write_atomically(path, KeyFile(generate_private_key(), b"").to_bytes(), mode=0o600)
     data = secret_file(path, None, _build_permission_error)
     key_file = _parse_key_file(path, data)
-    if not record.did and not data.startswith(MAGIC) and _has_only_legacy_state(folder):
+    if not record.did and not data.startswith(MAGIC) and has_only_convertible_states(_list_states(folder)):
         # Write the record before converting the key, so that a kill in between is harmless.
         adopted = replace(record, did=key_file.did)
         _write_record(folder, record, adopted)
@@ -235,15 +235,9 @@ def _parse_key_file(path: Path, data: bytes) -> KeyFile:
     return key_file
 
 
-def _has_state(folder: Path) -> bool:
-    """Return whether the folder holds a saved agent state, directly or under `homes/`."""
-    return any(True for pattern in STATE for _ in folder.glob(pattern))
-
-
-def _has_only_legacy_state(folder: Path) -> bool:
-    """Return whether the folder has readable state files, all in the format that had no identity record."""
-    versions = {read_state_version(file) for pattern in STATE for file in folder.glob(pattern)}
-    return versions - {0} == {CONVERTIBLE_VERSION}
+def _list_states(folder: Path) -> list[Path]:
+    """Return the files of saved agent states, directly in the folder or under `homes/`."""
+    return [file for pattern in STATE for file in folder.glob(pattern)]
 
 
 def _build_permission_error(reason: str) -> KeyFileError:

@@ -68,7 +68,7 @@ def load_resumed_recipe(folder: Path, overrides: Sequence[str] = ()) -> Recipe:
 def adopt_stored_recipe(recipe: Recipe, folder: Path) -> Recipe:
     """Return the directory's stored recipe if it has the same settings, and otherwise `recipe`.
 
-    An older release's run thus keeps its identity.
+    A converted run thus keeps its identity.
     """
     stored = _read_stored_recipe(recipe, folder) if (folder / RECIPE).exists() else recipe
     return stored if stored.digest == recipe.digest else recipe

@@ -31,7 +31,7 @@ _VERSION = 1
 class Manifest(NamedTuple):
     """A run's name, its settings as JSON, its first members' keys, and the digest of its initial weights.
 
-    `base` is the digest of the frozen weights under an adapter; empty without one, or if an older release signed it.
+    `base` is the digest of the frozen weights under an adapter; if it is empty, they are not compared.
     """
 
     name: StrictStr

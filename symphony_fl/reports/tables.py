@@ -314,7 +314,7 @@ def _build_note(done: Mapping[str, Sequence[Mapping[str, Any]]]) -> str:
 def ways(results: Iterable[Mapping[str, Any]]) -> str:
     """Describe the runtime of the results, "through Flower" or "in-process", with counts if both occur.
 
-    Results of earlier versions name no runtime, because Flower was the only one.
+    A result that names no runtime ran through Flower.
     """
     counts = Counter(str(result.get("runtime", "flower")) for result in results)
     words = {"flower": "through Flower", "in-process": "in-process", "peers": "with peers"}

@@ -13,6 +13,7 @@ from symphony_fl.config.recipe import RecipeError, build_recipe
 from symphony_fl.config.rows import RowsOptions
 from symphony_fl.learning.saved_adapter import CONFIG
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
+from symphony_fl.stored.added_options import fill_added_options
 
 SETTINGS = "symphony.json"
 _KEYS = {
@@ -30,7 +31,7 @@ def runs_queries(skill: object) -> bool:
 
 def omits_joins(recipe: Recipe) -> bool:
     """Return whether a model writes queries in the short form, which runs only after Symphony-FL has completed it."""
-    return any(rows.grammar != "templates" for rows in recipe.tasks.rows)
+    return any(rows.is_database and rows.grammar != "templates" for rows in recipe.tasks.rows)
 
 
 def is_export(folder: Path) -> bool:
@@ -51,7 +52,9 @@ def read_export(folder: Path) -> tuple[Recipe, Path | None]:
     """Return an export's recipe, and its adapter unless that is merged. Raises RecipeError."""
     adapter = folder if (folder / CONFIG).exists() else None
     try:
-        settings = _select_settings(json.loads((folder / SETTINGS).read_bytes()))
+        stored = json.loads((folder / SETTINGS).read_bytes())
+        fill_added_options(Recipe, stored)
+        settings = _select_settings(stored)
         if adapter is None:
             settings["model"] |= {"name": str(folder), "revision": "", "quantization": "none"}
         elif (folder / "base").is_dir():

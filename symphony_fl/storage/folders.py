@@ -53,7 +53,7 @@ def private_opener(path: str, flags: int) -> int:
 
 
 def closed_folder(path: Path) -> Path:
-    """Create an owner-only directory, or restrict one that an earlier version left open, and return it.
+    """Create an owner-only directory, or restrict an existing one, and return it.
 
     Raises
     ------

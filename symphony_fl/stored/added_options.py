@@ -11,6 +11,9 @@ Recipes of release 0.1 precede version 1; `recipes.py` translates them.
 
 from __future__ import annotations
 
+import hashlib
+import json
+from collections.abc import Iterator
 from copy import deepcopy
 from functools import cache
 from typing import Any, get_args
@@ -24,12 +27,11 @@ from symphony_fl.config.learning import (
     GRPOOptions,
     ModelOptions,
     RequestsOptions,
-    SelfPlayOptions,
     TaskOptions,
     TRLOptions,
 )
 from symphony_fl.config.limits import LimitOptions
-from symphony_fl.config.option import Options
+from symphony_fl.config.option import Chosen, Options
 from symphony_fl.config.privacy import PrivacyOptions
 from symphony_fl.config.rows import RowsOptions
 from symphony_fl.config.strategy import FedAvgOptions
@@ -106,7 +108,6 @@ ADDED: dict[type[Options], dict[str, Any]] = {
     EpidemicOptions: {"decay": 0.0, "match_rate": False},
     TreeOptions: {"match_rate": False},
     FedAvgOptions: {"dtype": "float32"},
-    SelfPlayOptions: {"bootstrap_round": 0},
     RequestsOptions: {"reply_kl": 0.0},
     CellsOptions: {"agreement": 0.5},
     LimitOptions: {"threads": 0, "memory": "auto", "minutes": 0.0, "divergence": "continue"},
@@ -167,6 +168,17 @@ ADDED: dict[type[Options], dict[str, Any]] = {
     },
 }
 
+# The defaults up to release 0.5, whose saved `recipe.yaml` omitted them. List a default here when you change it.
+CHANGED_DEFAULTS: dict[type[Options], dict[str, Any]] = {
+    RowsOptions: {
+        "layout": "plain",
+        "linking": "words",
+        "grammar": "templates",
+        "candidates": 0,
+        "episodes": "plain",
+    },
+}
+
 
 def read_version(values: dict[str, Any]) -> int:
     """Return a stored or received recipe's format version, by default 1. Raises ValueError if it is unsupported."""
@@ -184,41 +196,65 @@ def get_added_options(schema: type[Options]) -> dict[str, Any]:
     return {name: value for base in reversed(schema.__mro__) for name, value in ADDED.get(base, {}).items()}
 
 
-def fill_added_options(schema: type[Options], values: Any) -> None:
-    """Add the options that an older recipe lacks, in place. Malformed values are left to validation."""
+def walk_sections(schema: type[Options], values: Any) -> Iterator[tuple[type[Options], dict[str, Any]]]:
+    """Yield each section of nested `values` with its class, parents first. Malformed ones are left to validation."""
     if not isinstance(values, dict):
         return
-    for name, value in get_added_options(schema).items():
-        values.setdefault(name, deepcopy(value))
-    for name, field in schema.model_fields.items():
+    yield schema, values
+    for name, kind in _list_subsections(schema):
         value = values.get(name)
-        component = chosen(field)
-        kind = (get_args(field.annotation) or (field.annotation,))[0]
-        if component is not None:
+        if isinstance(kind, Chosen):
             try:
-                kind = component.options_of(values[name]["name"])
+                kind = kind.options_of(values[name]["name"])
             except KeyError, TypeError:
                 continue
-        if is_section(kind):
-            for section in value if isinstance(value, list) else [value]:
-                fill_added_options(kind, section)
+        for section in value if isinstance(value, list) else [value]:
+            yield from walk_sections(kind, section)
+
+
+@cache
+def _list_subsections(schema: type[Options]) -> list[tuple[str, type[Options] | Chosen]]:
+    """Return the fields that hold a section, a list of sections or a component."""
+    kinds = (
+        (name, chosen(field) or (get_args(field.annotation) or (field.annotation,))[0])
+        for name, field in schema.model_fields.items()
+    )
+    return [(name, kind) for name, kind in kinds if isinstance(kind, Chosen) or is_section(kind)]
+
+
+def fill_added_options(schema: type[Options], values: Any) -> None:
+    """Add the options that an older recipe lacks, in place."""
+    for kind, section in walk_sections(schema, values):
+        for name, value in get_added_options(kind).items():
+            section.setdefault(name, deepcopy(value))
+
+
+def drop_added_options(schema: type[Options], values: dict[str, Any]) -> dict[str, Any]:
+    """Delete each option at any depth that has its value in `ADDED`, and return `values`."""
+    for kind, section in reversed(list(walk_sections(schema, values))):
+        for name, value in get_added_options(kind).items():
+            if name in section and section[name] == value:
+                del section[name]
+    return values
 
 
 def dump_stable(options: Options) -> dict[str, Any]:
     """Return `options.model_dump()` without the added options that have their behaviour-preserving value."""
-    values = options.model_dump()
-    _drop_added_options(options, values)
-    return values
+    return drop_added_options(type(options), options.model_dump())
 
 
-def _drop_added_options(options: Options, values: dict[str, Any]) -> None:
-    """Delete from `values`, the dump of `options`, each option at any depth that has its value in `ADDED`."""
-    added = get_added_options(type(options))
-    for name, value in options:
-        if isinstance(value, Options):
-            _drop_added_options(value, values[name])
-        elif isinstance(value, list) and value and isinstance(value[0], Options):
-            for section, dumped in zip(value, values[name], strict=True):
-                _drop_added_options(section, dumped)
-        if name in added and values[name] == added[name]:
-            del values[name]
+def hash_values(values: dict[str, Any]) -> str:
+    """Return the first 16 hex digits of the SHA-256 of the values' canonical JSON."""
+    return hashlib.sha256(json.dumps(values, sort_keys=True, separators=(",", ":")).encode()).hexdigest()[:16]
+
+
+def is_unset(options: Options, name: str) -> bool:
+    """Return whether an option has its default, or the value that recipes stored while that was the default."""
+    schema = type(options)
+    default = schema.model_fields[name].get_default(call_default_factory=True)
+    return getattr(options, name) in (default, CHANGED_DEFAULTS.get(schema, {}).get(name, default))
+
+
+def list_implied_params() -> set[tuple[str, str]]:
+    """Return the names and values of the parameters that older runs in a tracking store lack."""
+    return {(name, str(value)) for options in ADDED.values() for name, value in options.items()}

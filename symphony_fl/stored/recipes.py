@@ -6,8 +6,8 @@ Its settings are flat here: `{"exchange.eta": 1.5}`.
 
 from __future__ import annotations
 
-import hashlib
 import json
+import re
 from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
@@ -19,7 +19,15 @@ from symphony_fl.config.explain import explain
 from symphony_fl.config.layers import WANTED, ValueTypeError, chosen, is_section
 from symphony_fl.config.option import Options, get_options
 from symphony_fl.config.options import Recipe
-from symphony_fl.stored.added_options import fill_added_options, read_version
+from symphony_fl.config.rows import RowsOptions
+from symphony_fl.stored.added_options import (
+    CHANGED_DEFAULTS,
+    drop_added_options,
+    fill_added_options,
+    hash_values,
+    read_version,
+    walk_sections,
+)
 from symphony_fl.stored.models import CONVERTED_SMOLLM2
 
 Settings = dict[str, Any]
@@ -71,6 +79,8 @@ _STORED_KEYS = {
     "tracking",
     "limits",
 }
+# The first line of what `train` and `recipes --show` wrote up to release 0.5.
+_SAVED_WITHOUT_VERSION = re.compile(r"\ufeff?# (symphony run recipe\.yaml|digest [0-9a-f]{16})\s*")
 
 
 def is_stored_recipe(values: Mapping[str, Any]) -> bool:
@@ -81,7 +91,32 @@ def is_stored_recipe(values: Mapping[str, Any]) -> bool:
 def upgrade_recipe(values: dict[str, Any]) -> dict[str, Any]:
     """Return a stored recipe in today's sections, with its `version`. Raises ValueError if it cannot be read."""
     values = _translate_stored(values) if _is_flat(values) else values
+    if _replace_removed_values(values):
+        values["selfplay"]["bootstrap"] = 0  # the agents' states hold it, and the initial adapter does not
     return values | {"version": read_version(values)}
+
+
+def upgrade_recipe_file(values: dict[str, Any], first_line: str) -> dict[str, Any]:
+    """Return the values of a YAML recipe, converted if a release saved it. Raises ValueError for a newer version."""
+    if "extends" in values:
+        return values
+    if "version" in values:
+        read_version(values)
+        del values["version"]
+    elif _SAVED_WITHOUT_VERSION.fullmatch(first_line):
+        for kind, section in walk_sections(Recipe, values):
+            section |= CHANGED_DEFAULTS.get(kind, {}) | section
+        _replace_removed_values(values)
+    return values
+
+
+def _replace_removed_values(values: dict[str, Any]) -> bool:
+    """Replace the settings that release 0.6 removed, in place. Return whether the bootstrap was part of round 1."""
+    for kind, section in walk_sections(Recipe, values):
+        if kind is RowsOptions and section.get("grammar") == "composed":
+            section["grammar"] = "business"  # the same prompts, with more kinds of question
+    selfplay = values.get("selfplay")
+    return isinstance(selfplay, dict) and bool(selfplay.pop("bootstrap_round", 0))
 
 
 @cache
@@ -110,15 +145,23 @@ def _is_flat(values: object) -> bool:
     )
 
 
-def compute_legacy_digest(text: str) -> str:
-    """Return the digest that release 0.1 gave a stored recipe, or "" for any other text."""
+def is_flat_recipe(text: str) -> bool:
+    """Return whether a text is a recipe of release 0.1, whose state directories stored no checksum of it."""
     try:
-        values = json.loads(text)
+        return _is_flat(json.loads(text))
     except ValueError, RecursionError:
-        return ""
-    if not _is_flat(values):
-        return ""
-    return hashlib.sha256(json.dumps(values, sort_keys=True, separators=(",", ":")).encode()).hexdigest()[:16]
+        return False
+
+
+def compute_stored_digest(text: str) -> str:
+    """Return the digest that a valid recipe had when it was stored. A conversion changes it, but owners pinned it."""
+    values = json.loads(text)
+    if _is_flat(values):
+        return hash_values(values)
+    if values["selfplay"].get("bootstrap_round") == 0:
+        del values["selfplay"]["bootstrap_round"]
+    settings = {key: value for key, value in values.items() if key not in ("version", "stored_identity")}
+    return hash_values(drop_added_options(Recipe, settings))
 
 
 def _translate_stored(values: Mapping[str, Any]) -> dict[str, Any]:
@@ -135,7 +178,7 @@ def _translate_stored(values: Mapping[str, Any]) -> dict[str, Any]:
             raise ValueTypeError(key, settings[key], WANTED.get(kind, "a list"))
     return _translate_settings(settings) | {
         "version": 2,
-        "stored_identity": compute_legacy_digest(json.dumps(values)),
+        "stored_identity": hash_values(dict(values)),
     }
 
 
@@ -148,7 +191,7 @@ def _translate_settings(old: Settings) -> dict[str, Any]:
         "curriculum.by": "cell",
         "selfplay": old["selfplay.proposer"] if old["selfplay.enabled"] else "none",
         "selfplay.most": 1.0,
-        "selfplay.bootstrap_round": int(old["selfplay.bootstrap"] > 0),
+        "selfplay.bootstrap": 0,  # it was part of round 1
         "selfplay.bootstrap_batch": old["learner.prompts"],
         "selfplay.bootstrap_rate": old["learner.learning_rate"],
         "exchange.rule.keep": float(old["exchange.keep"]),

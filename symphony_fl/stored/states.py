@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from pathlib import Path
 from typing import Any
 
 import numpy as np
 
 from symphony_fl.identity.replay_window import ReplayWindow
+from symphony_fl.storage.versions import read_state_version
 
 CONVERTIBLE_VERSION = 4
 _OPEN = "rule/pool/open_sizes"
@@ -51,3 +53,8 @@ def _upgrade_robust_combiner(arrays: Mapping[str, np.ndarray]) -> dict[str, np.n
         -1, 4
     )
     return {_OPEN: rows, "rule/pool/heard": rows[:, :2].copy()}
+
+
+def has_only_convertible_states(files: Iterable[Path]) -> bool:
+    """Return whether the readable state files, at least one, are of release 0.1, which recorded no identity."""
+    return set(map(read_state_version, files)) - {0} == {CONVERTIBLE_VERSION}

@@ -342,7 +342,7 @@ def experiment_id(client: MlflowClient, uri: str, name: str) -> str:
     """
     experiment = client.get_experiment_by_name(name)
     if experiment is not None:
-        if KIND not in experiment.tags:  # made by an earlier version, or by hand
+        if KIND not in experiment.tags:  # such as one made by hand
             client.set_experiment_tag(experiment.experiment_id, KIND, TRAINING)
         return str(experiment.experiment_id)
     location = None

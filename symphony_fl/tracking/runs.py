@@ -8,7 +8,7 @@ from typing import Any
 
 from symphony_fl.config.explain import did_you_mean
 from symphony_fl.config.recipe import RecipeError
-from symphony_fl.stored.added_options import ADDED
+from symphony_fl.stored.added_options import list_implied_params
 from symphony_fl.tracking.mlflow_runs import StoredRun, find_runs
 from symphony_fl.tracking.tracker import BESIDE, RESULTS, ROW_PARAMS
 
@@ -110,8 +110,7 @@ def _has_setting(run: StoredRun, setting: str) -> bool:
 
 def _extract_settings(run: StoredRun) -> frozenset[tuple[str, str]]:
     """Return the run's recipe settings, without those that may differ within an experiment."""
-    # Runs of earlier releases lack the options added since, and belong to the same experiment.
-    implied = {(name, str(value)) for options in ADDED.values() for name, value in options.items()}
+    implied = list_implied_params()
     return frozenset(
         (key, value)
         for key, value in run.params.items()

@@ -64,7 +64,9 @@ class TrainRequest:
     def digest(self) -> str:
         """Fingerprint of the arguments with absolute paths of the data, as 16 hex digits. Raises RecipeError."""
         values = asdict(replace(self, data=(), rows=_collect_row_options(self), explain=False))
-        stated = {key: value for key, value in values.items() if value}  # a later release may add fields
+        stated = {
+            key: value for key, value in values.items() if value
+        }  # so that a new field changes no digest
         return hashlib.sha256(json.dumps(stated, sort_keys=True).encode()).hexdigest()[:16]
 
 

@@ -129,7 +129,8 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
     )
     sample = costs.sample
     train = costs.train
-    beams = max(1, recipe.tasks.rows[0].candidates)
+    options = recipe.tasks.rows[0]
+    beams = max(1, options.candidates) if options.is_database else 1
 
     def evaluate(rows: int, lengths: Costs = costs, *, is_start: bool = False) -> float:
         """Return the wall-clock seconds to evaluate every distinct adapter on this many rows."""

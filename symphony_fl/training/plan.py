@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.build.sources import (
@@ -12,7 +11,6 @@ from symphony_fl.build.sources import (
     Report,
     Values,
 )
-from symphony_fl.config.option import ComponentOptions, Options
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import LocalRecipeError, build_recipe, dump_yaml
 from symphony_fl.launch.feasible import check_needs_no_devices
@@ -179,23 +177,7 @@ def check_new_folder(folder: Path) -> None:
 
 
 def save_recipe(recipe: Recipe, folder: Path) -> Path:
-    """Write the settings that differ from the defaults as an editable recipe, and return its path."""
-    values = {"name": recipe.name} | _dump_changes(recipe)
-    for key in ("version", *recipe.strategy.unread):
-        values.pop(key, None)
+    """Write all settings as an editable recipe, and return its path."""
     path = closed_run_folder(folder) / RECIPE_FILE
-    write_atomically(path, f"# symphony run {RECIPE_FILE}\n{dump_yaml(values)}".encode())
+    write_atomically(path, f"# symphony run {RECIPE_FILE}\n{dump_yaml(recipe.to_saved_values())}".encode())
     return path
-
-
-def _dump_changes(value: Any) -> Any:
-    """Return options as nested dicts of the fields that differ from their defaults, plus each component's name."""
-    if isinstance(value, list):
-        return list(map(_dump_changes, value))
-    if not isinstance(value, Options):
-        return value
-    changes = {"name": value.name} if isinstance(value, ComponentOptions) else {}
-    for name, option in type(value).model_fields.items():
-        if getattr(value, name) != option.get_default(call_default_factory=True):
-            changes[name] = _dump_changes(getattr(value, name))
-    return changes

@@ -7,16 +7,18 @@ import tarfile
 from pathlib import Path
 
 import pytest
+import yaml
 from device import greeting
 from in_this_process import run_here
 
 from clients.home.founding import HomeError
 from clients.home.home import Home
 from clients.service.service import Service
-from symphony_fl.config.option import Options, get_options
+from symphony_fl.config.option import Options
 from symphony_fl.config.recipe import RecipeError, check_run_folder, load_recipe, recipe_from_json
 from symphony_fl.metrics.history import History
 from symphony_fl.stored.added_options import VERSION, get_added_options
+from symphony_fl.training.plan import save_recipe
 
 STORED = Path(__file__).parent / "stored"
 RELEASED = json.loads((STORED / "options_v1.json").read_text())
@@ -50,9 +52,10 @@ def test_every_new_option_has_a_value_for_stored_recipes() -> None:
     first = RELEASED["options"] | NEWER_SECTIONS
     assert {section.__name__ for section in sections} == set(first), "list new sections in NEWER_SECTIONS"
     for section in sections:
-        assert sorted(get_options(section)) == sorted(
-            [*first[section.__name__].split(), *get_added_options(section)]
-        ), f"{section.__name__}: list new options in ADDED of stored/added_options.py, and remove none"
+        stored = [name for name, field in section.model_fields.items() if not field.exclude]
+        assert sorted(stored) == sorted([*first[section.__name__].split(), *get_added_options(section)]), (
+            f"{section.__name__}: list a new option in ADDED, and convert a removed one in stored/recipes.py"
+        )
 
 
 @pytest.mark.parametrize("digest", RELEASED["recipes"])
@@ -83,6 +86,16 @@ def test_unknown_versions_are_rejected(version: object, tmp_path: Path) -> None:
         recipe_from_json(file.read_text())
 
 
+def test_a_saved_recipe_holds_every_value_and_its_version(tmp_path: Path) -> None:
+    recipe = load_recipe("fedavg", ["tasks.rows=[{name: mine, source: /rows.csv}]"])
+    file = save_recipe(recipe, tmp_path / "run")
+    assert yaml.safe_load(file.read_text()) == {"version": VERSION} | recipe.model_dump()
+    assert load_recipe(str(file)) == recipe
+    file.write_text(file.read_text().replace(f"version: {VERSION}", "version: 99"))
+    with pytest.raises(RecipeError, match="upgrade symphony-fl"):
+        load_recipe(str(file))
+
+
 def test_the_digest_covers_every_setting_and_the_identity_only_shared_ones() -> None:
     base = load_recipe("smoke")
     shared = "model.name=smollm2 model.revision=v2 adapter.rank=2 exchange.codec=sign".split()
@@ -110,7 +123,6 @@ def test_a_run_of_version_1_resumes(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("SYMPHONY_HOME", str(tmp_path / "symphony"))
     with tarfile.open(STORED / "run_v1.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # added in Python 3.11.4
         archive.extractall(tmp_path)
     run = tmp_path / "run"
     for home in run.glob("agents/*"):

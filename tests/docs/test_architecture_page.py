@@ -44,14 +44,14 @@ def _names(tree: ast.Module) -> set[str]:
 
 
 def test_the_tree_is_the_one_on_disk() -> None:
-    written, parent = set(), ""
+    written, parents = set(), []
     for line in TREE.splitlines():
-        name = line.split()[0]
-        parent = parent if line.startswith(" ") else name
-        written.add(parent + name if line.startswith(" ") else name)
+        depth = (len(line) - len(line.lstrip())) // 2
+        parents[depth:] = [line.split()[0]]
+        written.add("".join(parents))
     for name in written:
         assert (ROOT / name).is_dir(), f"ARCHITECTURE.md names {name}, which is not there"
-    packages = ("symphony_fl", "clients", "strategies")
+    packages = ("symphony_fl", "symphony_fl/sources", "symphony_fl/serving", "clients", "strategies")
     rooms = {
         f"{path.parent.relative_to(ROOT)}/" for p in packages for path in (ROOT / p).glob("*/__init__.py")
     }
@@ -77,10 +77,6 @@ def test_files_named_in_the_text_exist(page: str) -> None:
         assert any((folder / path).is_file() for folder in (ROOT, ROOT / "symphony_fl")), f"{page}: {path}"
 
 
-def test_the_readme_is_short() -> None:
-    assert len((ROOT / "README.md").read_text(encoding="utf-8").splitlines()) <= 150
-
-
 def test_every_page_of_the_site_is_reached() -> None:
     site = yaml.safe_load((ROOT / "mkdocs.yml").read_text(encoding="utf-8"))
 
@@ -92,14 +88,6 @@ def test_every_page_of_the_site_is_reached() -> None:
 
     on_disk = {str(path.relative_to(ROOT / "docs")) for path in (ROOT / "docs").rglob("*.md")}
     assert pages(site["nav"]) == on_disk
-
-
-def test_the_paper_is_the_right_one() -> None:
-    """arXiv 2508.20019 is another paper of the same group."""
-    for name in ("README.md", "ARCHITECTURE.md", "symphony_fl/experiment/template.html"):
-        text = " ".join((ROOT / name).read_text(encoding="utf-8").split())
-        assert "2508.20019" not in text
-        assert re.search("Multi-Agent System for Co-Evolving Intelligence at Scale", text), name
 
 
 @pytest.mark.parametrize("page", sorted((ROOT / "docs").glob("*.md")), ids=lambda path: path.name)

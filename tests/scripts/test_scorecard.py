@@ -7,6 +7,7 @@ import sqlite3
 import subprocess
 import sys
 from contextlib import closing
+from copy import deepcopy
 from functools import partial
 from types import SimpleNamespace
 
@@ -123,16 +124,20 @@ def test_the_recorded_settings_are_the_planned_ones(job, tmp_path, monkeypatch):
     request = TrainRequest(files, model, rows=rows, overrides=["tasks.held_out=4", *options])
     planned = select_settings(plan_training(request, lambda line: None))
     fill_added_options(Recipe, planned)
-    for record in RECORDS:
-        if (record["job"], record["arm"]) == (job, DEFAULTS):
-            fill_added_options(Recipe, record["settings"])
-            planned["learner"] |= {key: record["settings"]["learner"][key] for key in FITTED.get(job, ())}
-            record["settings"]["learner"]["backtrack"] = planned["learner"][
-                "backtrack"
-            ]  # acts only on a blow-up
-            if JOBS[job].is_by_tool:  # the limits and the warm start depend on the tools and the template
-                planned["rows"] = record["settings"]["rows"]
-            assert record["settings"] == planned
+    records = [record for record in RECORDS if (record["job"], record["arm"]) == (job, DEFAULTS)]
+    assert records
+    for record in records:
+        recorded = deepcopy(record["settings"])
+        # Records that lack it predate the option, which acts only on a blow-up.
+        recorded["learner"].setdefault("backtrack", "privacy" not in recorded)
+        fill_added_options(Recipe, recorded)
+        assert omit_fitted(job, recorded) == omit_fitted(job, planned)
+
+
+def omit_fitted(job, settings):
+    """Return the settings without those that depend on the machine, the data, or the tools and their template."""
+    learner = {key: value for key, value in settings["learner"].items() if key not in FITTED.get(job, ())}
+    return settings | {"learner": learner, "rows": {} if JOBS[job].is_by_tool else settings["rows"]}
 
 
 def test_the_page_shows_the_records():

@@ -302,11 +302,11 @@ def test_system_and_history_are_rendered_as_in_a_request(dry_run, form, column, 
     assert fill(1)[0][1] in served.text
 
 
-def test_a_recipe_without_a_layout_reads_rows_as_before(dry_run):
+def test_the_plain_layout_reads_only_prompt_and_answer(dry_run):
     run = dry_run(
         [row | {"system": f"Style {n}."} for n, row in enumerate(ask(range(40)))], "tasks.rows.layout=plain"
     )
-    assert "layout" not in (run.folder / "recipe.yaml").read_text() and "Style" not in run.render_example()
+    assert "Style" not in run.render_example()
     assert "the unused column 'system' probably changes the task" in run.output
 
 

@@ -27,7 +27,7 @@ from symphony_fl.serving.modelfile import build_modelfile
 from symphony_fl.sources.databases.resolver import resolve_query
 from symphony_fl.sources.databases.skill import LEVELS, DatabaseSkill
 
-SHOP, OPTIONS = DATA / "shop.sqlite", ("tasks.rows.grammar=composed", "tasks.rows.candidates=3")
+SHOP, OPTIONS = DATA / "shop.sqlite", ("tasks.rows.candidates=3",)
 
 
 def test_composed_queries_need_candidates(plan):

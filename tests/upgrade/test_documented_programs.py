@@ -1,6 +1,7 @@
 """The names in the manual of 0.5.0 keep working, or have their step in docs/upgrading.md."""
 
 import json
+import re
 from pathlib import Path
 from pkgutil import resolve_name
 
@@ -29,10 +30,11 @@ def test_incompatible_signatures_are_detected(new):
 
 
 @pytest.mark.parametrize(("kind", "list_names"), [("commands", list_commands), ("options", list_options)])
-def test_flags_and_recipe_keys_exist(kind, list_names):
+def test_flags_and_recipe_keys_exist_or_have_a_step(kind, list_names):
     current = list_names()
     for owner, words in DOCUMENTED[kind].items():
-        assert set(words.split()) <= set(current[owner].split()), owner
+        removed = set(words.split()) - set(current[owner].split())
+        assert [name for name in removed if not re.search(rf"`[\w. ]*\b{name}`", UPGRADING)] == [], owner
 
 
 def test_routes_exist(unpack):

@@ -7,9 +7,9 @@ import pytest
 from alembic.autogenerate import compare_metadata
 from alembic.runtime.migration import HeadMaintainer, MigrationContext
 
-from symphony_fl.gateways.migrations.upgrade import VERSION_TABLE
 from symphony_fl.gateways.store import RequestStore, _metadata
 from symphony_fl.storage.private import EdgeError
+from symphony_fl.stored.gateway.upgrade import VERSION_TABLE
 
 
 def query(file, statement):

@@ -145,6 +145,27 @@ def test_a_train_run_resumes_evaluates_and_exports(unpack, unpack_inputs, tmp_pa
 
 
 @pytest.mark.integration
+def test_a_run_with_a_removed_grammar_resumes_under_its_pin(unpack, unpack_inputs):
+    unpack_inputs("0.4")
+    run = unpack("0.4", "interrupted/database")
+    assert '"grammar":"composed"' in (run / "recipe.json").read_text()
+    pin = read_result(unpack("0.4", "finished/database"))["recipe_digest"]
+    (run / "agents/0000/peers.json").write_text(json.dumps({"recipe": pin}))
+
+    result = run_here(str(run / "recipe.json"), [], run)
+
+    assert (result["status"], result["rounds"], result["refused"]) == ("completed", 3, {})
+
+
+@pytest.mark.parametrize("release", ["b85a6fcd", "0.3", "0.4", "0.5"])
+def test_a_saved_recipe_file_keeps_the_defaults_that_it_omitted(unpack, release):
+    files = sorted(unpack(release, "finished").glob("*/recipe.yaml"))
+    assert files
+    for file in files:
+        assert load_recipe(str(file)) == load_recipe(str(file.with_suffix(".json"))), file.parent.name
+
+
+@pytest.mark.integration
 def test_both_cohorts_of_a_run_resume(unpack, unpack_inputs):
     unpack_inputs("0.4")
     run = unpack("0.4", "interrupted/cohorts")
@@ -278,13 +299,6 @@ def test_an_interrupted_fedavg_run_exports(unpack, tmp_path):
     run = unpack("0.1", "interrupted/fedavg")
     assert main(["export", "--run", str(run), "--to", str(tmp_path / "export")]) == 0
     assert "after round 2 of 3" in (tmp_path / "export/README.md").read_text()
-
-
-def test_a_translated_bootstrap_runs_in_round_1(unpack, tmp_path):
-    file = unpack("0.1", "interrupted/selfplay") / "recipe.json"
-    result = run_here(str(file), ["rounds=1", "selfplay.bootstrap=30"], tmp_path / "new")
-    assert result["refused"] == {}
-    assert Home(tmp_path / "new/agents/0000").load().arrays["optimizer/step"] >= 30
 
 
 def test_a_device_keeps_its_key_and_pinned_recipe(unpack, tmp_path):

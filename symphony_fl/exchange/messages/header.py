@@ -13,14 +13,12 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from symphony_fl.exchange.flat import DIGEST_BYTES
-from symphony_fl.identity.canonical import pack, unpack
+from symphony_fl.identity.canonical import pack
 from symphony_fl.identity.signatures import SENDER_HINT_BYTES
 from symphony_fl.refusals import Malformed, NotFinite
+from symphony_fl.stored.envelopes import unpack_header_fields
 
 VERSION = 2
-_VERSION_1 = (
-    b"\x9e\x01"  # 14 fields, without the last one; interrupted runs of release 0.1 hold such envelopes
-)
 HINT_BYTES = 4
 HEADER_LIMIT = 4096
 """The maximum header size in bytes, enough for `MAX_REPORTS` reports."""
@@ -100,7 +98,7 @@ def unpack_header(data: bytes) -> Header:
     NotFinite
         A reported reward is NaN or infinite.
     """
-    fields = [*unpack(data, "header", 1), 0] if data[:2] == _VERSION_1 else unpack(data, "header", VERSION)
+    fields = unpack_header_fields(data, VERSION)
     header = _parse_fields(fields)
     if not all(math.isfinite(report.mean) for report in header.rewards):
         raise NotFinite("a reported reward is not finite")

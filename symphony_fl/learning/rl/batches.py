@@ -89,21 +89,6 @@ class Batch:
             )
 
 
-# Kept for programs written against 0.2.0; `split_rows` also applies the memory budget.
-def pieces(kinds: Sequence[int], most: int) -> Iterator[slice]:
-    """Split rows, each labelled by an id in ``kinds``, into consecutive slices of at most ``most`` distinct ids."""
-    start = 0
-    seen: set[int] = set()
-    for row, kind in enumerate(kinds):
-        if kind not in seen and len(seen) == most:
-            yield slice(start, row)
-            start = row
-            seen = set()
-        seen.add(kind)
-    if kinds:
-        yield slice(start, len(kinds))
-
-
 @dataclass(frozen=True)
 class TextRows:
     """B prompts with a completion each, int64: the counterpart of `Rollout` for given texts.

@@ -38,7 +38,6 @@ from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.rl.probes import Probes
 from symphony_fl.learning.rl.sampling import Rollout
-from symphony_fl.learning.selfplay.bootstrap import Bootstrap
 from symphony_fl.learning.selfplay.label_check import ROUND_TRIP, confirm_labels
 from symphony_fl.learning.selfplay.proposers import CellProposer, FreeProposer, RequestFormat
 from symphony_fl.learning.selfplay.scoring import ProposalScoring, ProposalStats
@@ -105,7 +104,6 @@ class SelfPlay(GRPO):
     emphasis : of the curriculum, by skill, of all of ``skills``; even where there is none.
     probes : tasks attempted at the beginning of a round, without training on it.
     start : theta_0, float32 [P], to which `play.kl` holds the proposer.
-    bootstrap : runs at the start of round 1.
     """
 
     def __init__(
@@ -122,7 +120,6 @@ class SelfPlay(GRPO):
         emphasis: Mapping[str, float] | None = None,
         probes: Probes | None = None,
         start: np.ndarray | None = None,
-        bootstrap: Bootstrap | None = None,
     ) -> None:
         if play.group < 2 or settings.prompts % play.group:
             raise ValueError(f"group {play.group}: must be at least 2 and divide prompts, {settings.prompts}")
@@ -133,17 +130,13 @@ class SelfPlay(GRPO):
         self.shared = shared or {}
         self.received = list(received)
         self.emphasis = emphasis
-        self.bootstrap = bootstrap
         self.proposer_anchor = None if start is None or not play.kl else Anchor(play.kl, start)
 
     def improve(self, round: int, steps: int) -> LearnReport:
         """Train the adapter in place for ``steps`` steps of proposing and solving tasks, and return the round's report.
 
-        Round 1 starts with the bootstrap, if any. The result is deterministic in (adapter, optimizer state, memory,
-        seed, round, steps).
+        The result is deterministic in (adapter, optimizer state, memory, seed, round, steps).
         """
-        if round == 1 and self.bootstrap is not None:
-            self.bootstrap.teach(self.gradient)
         meter = Meter()
         probed = None if self.probes is None else self.probes.probe(self.gradient, round, meter)
         self.received = self.gradient.readable(self.received, meter)

@@ -55,7 +55,7 @@ class _Verbatim(SQLite):
 def _load_tables(schema: Schema) -> dict[str, Any]:
     """Return the manifest's tables with folded names, and with the visible columns as a query reads them."""
     stored = read_manifest(schema.file)["tables"]
-    if not all("types" in table for table in stored.values()):  # a copy by release 0.4
+    if not all("types" in table for table in stored.values()):  # a copy may lack them
         stored |= read_tables(str(schema.source), schema.reading)
     tables = {}
     for name in schema.tables:

@@ -96,7 +96,7 @@ class Generator:
             query: Query | ComposedQuery
             try:
                 table = choose(rng, self.tables)
-                is_view = self.schema.reading.asks_business and self.schema.tables[table].is_view
+                is_view = self.schema.reading.composes and self.schema.tables[table].is_view
                 if is_view and rng.random() < _P_SKIP_VIEW:
                     continue
                 question = ""
@@ -123,11 +123,10 @@ class Generator:
         from sqlglot import exp, parse_one
 
         from symphony_fl.sources.databases.grammar.business import BUSINESS_FORMS
-        from symphony_fl.sources.databases.grammar.requests import FORMS, compose_request
+        from symphony_fl.sources.databases.grammar.requests import compose_request
         from symphony_fl.sources.databases.resolver import resolve_query
 
-        forms = BUSINESS_FORMS if self.schema.reading.asks_business else FORMS
-        question, sql = compose_request(self.schema, table, shape, rng, forms)
+        question, sql = compose_request(self.schema, table, shape, rng, BUSINESS_FORMS)
         tree = parse_one(sql, read="sqlite")
         resolved = resolve_query(self.schema, sql)
         literals = [one.name for one in tree.find_all(exp.Literal) if isinstance(one.parent, exp.Predicate)]

@@ -136,7 +136,7 @@ def _fill_column(
     name = spell_name(column.name)
     cells = [_invent_cell(rng, column, name) for _ in range(ROWS)]
     is_unique = column.name in table.primary or re.search("name|title|mail|phone|address|description", name)
-    if schema.reading.asks_business and not is_unique and rng.random() < _P_OPTIONAL_COLUMN:
+    if schema.reading.composes and not is_unique and rng.random() < _P_OPTIONAL_COLUMN:
         cells = [None if rng.random() < _P_MISSING_CELL else cell for cell in cells]
     return rng.choices(cells[:CATEGORIES], k=ROWS) if column.kind == "text" and not is_unique else cells
 

@@ -8,12 +8,13 @@ Textual and Tabular Data for Cross-Domain Text-to-SQL Semantic Parsing", arXiv 2
 `WHOLE_COLUMNS` is shown whole, so that all prompts share it as a prefix. A larger one is cut to the tables that the
 question points to, those that join them, and their neighbours.
 
-Under `grammar=composed`, a join condition is shown only where there is a choice of keys.
+Under `grammar=business`, a join condition is shown only where there is a choice of keys.
 
-Under `linking=full`, a large schema shows a view only if the question names it. Each text that the question names is
-shown, and so are the keys of a table to itself.
+A large schema shows a view only if the question names it. Each text that the question names is shown, and so are the
+keys of a table to itself. A single table is cut to `MAX_COLUMNS`.
 
-A single table, and any schema under `linking=words`, is cut to `MAX_COLUMNS`. Trained adapters depend on that form.
+An adapter keeps the format that it was trained with, which its recipe stores as `linking`. New runs have `full`.
+`auto` lacks the rules for views, texts and self-links, and `words` also cuts every schema to `MAX_COLUMNS`.
 """
 
 from __future__ import annotations

@@ -24,14 +24,13 @@ _SECRET_THERE = ("key", "hash", "digest", "pass", "pw", "pin")
 class Reading:
     """The options of `tasks.rows` with these names.
 
-    `composes` stands for `grammar=composed`, and together with `asks_business` for `grammar=business`.
+    `composes` stands for `grammar=business`.
     """
 
     linking: str = "auto"
     exclude: tuple[str, ...] = ()
     reveal: tuple[str, ...] = ()
     composes: bool = False
-    asks_business: bool = False
     foreign_keys: tuple[str, ...] = ()
 
     @property

@@ -45,7 +45,6 @@ QUERY_TOKENS = 96
 SLOW_PARAMETERS = 1e9  # from which a step saves time by sampling less
 CAPABLE_PARAMETERS = 3e9  # smaller models fail most attempts, so that attempts only double a step's cost
 _INHERITED = ("linking", "exclude", "reveal", "grammar", "candidates", "foreign_keys")
-_NEW_RUN = {"linking": "full", "grammar": "business", "candidates": 8}
 # Another value of one of these options makes a folder of tables a dataset.
 _ROW_OPTIONS = RowsOptions(metric="sql").model_dump(
     include={"metric", "prompt", "answer", "template", "rewards", "documents", "split", "config", "kind"}
@@ -93,7 +92,7 @@ class Databases(Source):
         return bool(databases)
 
     def prepare_options(self, options: Values, earlier: RowsOptions | None) -> Values:
-        inherited = earlier.model_dump(include=set(_INHERITED)) if earlier else _NEW_RUN
+        inherited = earlier.model_dump(include=set(_INHERITED)) if earlier else {}
         return inherited | options | self.selector
 
     def read(self, rows: RowsOptions, earlier: RowsOptions | None, report: Report) -> None:
@@ -127,15 +126,20 @@ class Databases(Source):
         has_columns = rows.test or rows.questions or not (rows.source or rows.files)
         for key in ("prompt", "answer"):
             yield key, has_columns, "names a column of --questions or --test, but there is neither"
-        yield (
-            "grammar",
-            rows.candidates,
-            "its queries leave out the joins; set tasks.rows.candidates=8, or tasks.rows.grammar=templates",
-        )
         are_known = len(set(rows.shapes) & set(SHAPES)) == len(rows.shapes)
         yield "shapes", are_known, f"must be distinct names among {', '.join(SHAPES)}"
         fix = "a database can be divided only by column:table or column:shape; with iid, agents share its tables"
         yield "partition", (rows.partition, rows.partition_by) in _PARTITIONS, fix
+
+    def check_recipe(self, recipe: Recipe) -> None:
+        if any(
+            rows.is_database and rows.grammar == "business" and not rows.candidates
+            for rows in recipe.tasks.rows
+        ):
+            raise RecipeError(
+                "tasks.rows.candidates = 0: generated queries leave out the joins; set tasks.rows.candidates=8, or "
+                "tasks.rows.grammar=templates"
+            )
 
     def check_privacy(self, recipe: Recipe) -> None:
         raise RecipeError(
@@ -224,7 +228,6 @@ def _build_reading(rows: RowsOptions) -> Reading:
         tuple(rows.exclude),
         tuple(rows.reveal),
         composes=rows.grammar != "templates",
-        asks_business=rows.grammar == "business",
         foreign_keys=tuple(rows.foreign_keys),
     )
 

@@ -81,7 +81,7 @@ class Documents(Source):
 
     def check_proposer(self, recipe: Recipe) -> None:
         options = cast(GroundedOptions, recipe.selfplay)
-        for field in ("most", "examples", "bootstrap_round", *(() if options.checks else ("agreement",))):
+        for field in ("most", "examples", *(() if options.checks else ("agreement",))):
             if getattr(options, field) != getattr(GroundedOptions(), field):
                 raise RecipeError(
                     f"selfplay.{field}: has no effect with these 'grounded' settings; remove it"

@@ -45,9 +45,7 @@ class Rows(Source):
     def prepare_options(self, options: Values, earlier: RowsOptions | None) -> Values:
         if options.get("prompt") and options.get("template"):
             raise LocalRecipeError("give either a prompt column or a template, not both")
-        return (
-            {"layout": "auto"} | options | (inheritance.inherit_columns(earlier, options) if earlier else {})
-        )
+        return options | (inheritance.inherit_columns(earlier, options) if earlier else {})
 
     def read(self, rows: RowsOptions, earlier: RowsOptions | None, report: Report) -> DataProfile:
         from symphony_fl.sources.rows.inference import profile_data  # loads torch

@@ -80,8 +80,7 @@ class Tools(Environments):
             raise LocalRecipeError(
                 "--reward: also name the rows with the tasks; without rows, a program judges calls"
             )
-        defaults = {"episodes": "auto", "layout": "auto", "metric": "tool_calls", "writer": "self"}
-        return defaults | options | self.selector
+        return {"metric": "tool_calls", "writer": "self"} | options | self.selector
 
     def infer_tasks(self, plan: PlanContext) -> Values:
         tool_format = load_format(plan)

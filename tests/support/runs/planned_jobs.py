@@ -13,8 +13,9 @@ from chat_models import save_chat_model
 from clinic import PUBLIC, invent_visits, save_rows
 from episodes import write_vault
 
+from symphony_fl.config.option import ComponentOptions, Options
 from symphony_fl.examples import DATA
-from symphony_fl.training.plan import TrainRequest, _dump_changes, plan_training
+from symphony_fl.training.plan import TrainRequest, plan_training
 
 SNAPSHOT = Path(__file__).parents[2] / "training" / "plans.json"
 MACHINE = ["limits.at_once=1", "limits.threads=1", "model.device=cpu"]
@@ -39,6 +40,19 @@ ANSWERS = {
     "json": lambda n: json.dumps({"number": n}),
     "text": lambda n: f"This note is about the number {n}, and nothing else.",
 }
+
+
+def dump_changes(value):
+    """Return the options that differ from their defaults as nested dicts, plus each component's name."""
+    if isinstance(value, list):
+        return list(map(dump_changes, value))
+    if not isinstance(value, Options):
+        return value
+    changes = {"name": value.name} if isinstance(value, ComponentOptions) else {}
+    for name, option in type(value).model_fields.items():
+        if getattr(value, name) != option.get_default(call_default_factory=True):
+            changes[name] = dump_changes(getattr(value, name))
+    return changes
 
 
 class Jobs:
@@ -83,7 +97,7 @@ class Jobs:
             return plan_training(request, report)
 
     def dump(self, recipe):
-        text = json.dumps(_dump_changes(recipe))
+        text = json.dumps(dump_changes(recipe))
         return json.loads(text.replace(str(self.folder), "FOLDER").replace(str(DATA), "DATA"))
 
 

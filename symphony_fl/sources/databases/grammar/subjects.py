@@ -10,7 +10,7 @@ from typing import NamedTuple
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.sources.databases.grammar.wording import Wording, find_entry
 from symphony_fl.sources.databases.names import is_label_column, quote_cell, quote_name, spell_name
-from symphony_fl.sources.databases.resolver import find_column, find_paths
+from symphony_fl.sources.databases.resolver import find_column
 from symphony_fl.sources.databases.routes import find_plausible_paths, list_links
 from symphony_fl.sources.databases.schema import is_nameable
 from symphony_fl.sources.databases.shapes import NoQuery, choose
@@ -79,9 +79,7 @@ class Subject:
         self.noun = wording.name_table(table)
         self.may_repeat = may_repeat
         self.row = int(self.rng.integers(2**31))  # its cells meet the equalities
-        self.paths = find_paths(self.schema, (table,))
-        if self.schema.reading.asks_business:
-            self.paths = find_plausible_paths(self.schema, table, _RELATED_HOPS)
+        self.paths = find_plausible_paths(self.schema, table, _RELATED_HOPS)
         self.used: list[Column] = []
         self.conditions: list[Condition] = []
         self.connective = "AND"

@@ -88,7 +88,7 @@ class Wording:
     def name_table(self, table: str) -> str:
         """Return a singular noun for a table's rows."""
         words = _split_table(table)
-        if self.schema.reading.asks_business and table.lower().endswith(_IRREGULAR):
+        if table.lower().endswith(_IRREGULAR):
             words[-1] = inflection.singularize(spell_name(table).split()[-1])
         words = [word for word in words if word not in _FILLERS] or words
         others = [_split_table(other) for other in self.schema.groups[table] if other != table]
@@ -99,7 +99,7 @@ class Wording:
 
     def name_rows(self, noun: str) -> str:
         """Return the plural of a table's noun."""
-        if self.schema.reading.asks_business and (plural := inflection.pluralize(noun)).endswith(_IRREGULAR):
+        if (plural := inflection.pluralize(noun)).endswith(_IRREGULAR):
             return plural
         return pluralize(noun)
 
@@ -107,7 +107,7 @@ class Wording:
         """Return words for a column, usually without its table's name."""
         words = spell_name(column.name).split()
         table = _split_table(column.table)
-        counted = self.schema.reading.asks_business and _name_counted_things(column)
+        counted = _name_counted_things(column)
         if counted and self.flip(_P_NUMBER_OF):
             return f"number of {counted}"
         others = [

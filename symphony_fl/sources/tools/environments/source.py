@@ -73,9 +73,9 @@ class Environments(Source):
         return bool(options.get("env") or options.get("tools"))
 
     def prepare_options(self, options: Values, earlier: RowsOptions | None) -> Values:
-        options = {"episodes": earlier.episodes if earlier and earlier.has_tools else "auto"} | options
+        options = ({"episodes": earlier.episodes} if earlier and earlier.has_tools else {}) | options
         if options.get("source") or options.get("files"):
-            return {"layout": "auto"} | options | self.selector
+            return options | self.selector
         if not options.get("env"):
             raise LocalRecipeError(
                 "--tools: also name the rows with the tasks, or an --env that generates them"
@@ -260,7 +260,7 @@ class Environments(Source):
             return None
         skill = cast(EnvironmentSkill, build_row_skill(recipe, rows))
         toolsets = list(skill.load_toolkit().signatures.values()) if rows.warm_start_tools == "own" else []
-        # A run of release 0.4 has plain episodes, and must rebuild the same start.
+        # Stored runs with plain episodes must rebuild their start, whose rate ignored the weights.
         scale = choose_scale(recipe, by_weights=rows.episodes != "plain")
         return WarmStart(toolsets, rows.warm_start, recipe.seed, RATE * scale.rate_factor)
 

@@ -2,7 +2,7 @@
 
 from alembic import context
 
-from symphony_fl.gateways.migrations.upgrade import VERSION_TABLE
+from symphony_fl.stored.gateway.upgrade import VERSION_TABLE
 
 if hasattr(context, "config"):  # absent on a plain import
     context.configure(connection=context.config.attributes["connection"], version_table=VERSION_TABLE)
