@@ -52,7 +52,7 @@ BUNDLED = {
         "symphony_fl.stored.models:register_converted_smollm2",
     ],
     "sources": ["symphony_fl.sources:register_sources"],
-    "skills": ["symphony_fl.toy.plugin:register_skills"],
+    "skills": ["symphony_fl.toy.plugin:register_skills", "symphony_fl.sources:register_benchmarks"],
     "request_parsers": ["symphony_fl.toy.plugin:register_parser"],
     "feedback_sources": ["symphony_fl.toy.plugin:register_raters"],
 }

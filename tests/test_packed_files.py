@@ -22,7 +22,7 @@ PACKAGE_FOLDERS = (
     "strategies",
     "symphony_fl",
     "symphony_fl/data",
-    "symphony_fl/learning/skills/datasets/data/gsm8k",
+    "symphony_fl/sources/rows/benchmarks/data/gsm8k",
     "symphony_fl/toy/shipped",
 )
 DATA_FILES = (

@@ -1,6 +1,5 @@
 """Benchmarks of individual components on the local machine. They report metrics and assert nothing.
 
-exchange.py           bytes, time and memory of the exchange
 learn.py              a GRPO step; step/: the same on a pretrained model
 relay.py              message throughput of a real `flwr run`
 judges.py             a panel of judges against its members (simulated_judges.py)

@@ -27,7 +27,6 @@ def _declare_option(text: str, metavar: str | None = None, **limits: Any) -> Any
 def bench(
     part: Annotated[
         Literal[
-            "exchange",
             "learn",
             "relay",
             "judges",

@@ -31,7 +31,7 @@ def data(
     """Validate a published benchmark and convert it for recipes."""
     from symphony_fl.learning.skills.base import SkillError
     from symphony_fl.learning.skills.datasets.sources import is_evaluation_split
-    from symphony_fl.training.benchmark_data import convert_benchmark, describe_split
+    from symphony_fl.sources.benchmarks import convert_benchmark, describe_split
 
     if name not in SKILLS:
         raise typer.BadParameter(f"must be one of {', '.join(SKILLS)}, got {name!r}", param_hint="DATASET")

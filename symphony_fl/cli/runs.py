@@ -250,8 +250,8 @@ def _add_benchmark_data(name: str, overrides: Sequence[str], data: str) -> list[
     """
     from symphony_fl.config.recipe import RecipeError, load_recipe
     from symphony_fl.learning.skills import SkillError
+    from symphony_fl.sources.benchmarks import select_benchmark_data
     from symphony_fl.storage.folders import symphony_folder
-    from symphony_fl.training.benchmark_data import select_benchmark_data
 
     keys = {override.partition("=")[0] for override in overrides}
     if conflicts := keys & {"tasks.sources", "tasks.tests"}:

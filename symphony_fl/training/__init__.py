@@ -14,5 +14,4 @@ cohorts.py      the settings of `--models`
 scaling.py      the defaults that depend on the model's size
 precision.py    the dtype and quantization that fit; doctor.py: `symphony doctor`
 length.py       the number of rounds; duration.py: their estimated time
-benchmark_data.py   published benchmarks for `symphony data` and `symphony run --data`
 """

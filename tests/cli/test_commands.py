@@ -81,7 +81,7 @@ def test_commands_are_listed_in_panels(capsys: pytest.CaptureFixture[str]) -> No
         (["run", "smoke", "--jsno", "x"], "--jsno"),
         (["run", "smoke", "--json", "/proc/nothing/x"], "--json /proc/nothing/x: cannot be written"),
         (["run", "defualt"], "did you mean 'default'?"),
-        (["bench", "everything"], "'exchange', 'learn', 'relay', 'judges'"),
+        (["bench", "everything"], "'learn', 'relay', 'judges'"),
         (["experiment", "novel"], "paper"),
         (["compare"], "name at least one recipe"),
         (["compare", "smoke", "--seeds", "0", "x"], "'x' is not a valid integer"),

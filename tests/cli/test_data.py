@@ -20,7 +20,7 @@ from symphony_fl.config.recipe import load_recipe
 from symphony_fl.learning.skills import SkillError, Task, get_skill, install_rows
 from symphony_fl.learning.skills.datasets.benchmark_tests import TEST_TASKS
 from symphony_fl.learning.tasks.task_sampler import TaskSampler
-from symphony_fl.training.benchmark_data import select_benchmark_data
+from symphony_fl.sources.benchmarks import select_benchmark_data
 
 GSM8K = [
     {

@@ -5,7 +5,7 @@ There are two layers of defence: a guarded connection (sql_guard.py), and a self
 queries are not. Files are opened with `mode=ro&immutable=1`.
 
 Results are compared without their column names, and numbers to 9 significant digits. The reward is in
-skills/sql/reward.py.
+sources/databases/reward.py.
 """
 
 from __future__ import annotations

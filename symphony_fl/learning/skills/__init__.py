@@ -3,8 +3,7 @@
 base.py           Task, the Skill protocol
 arithmetic.py     few-shot arithmetic for pretrained models; few_shot.py: the form; arithmetic_shots.py: for proposers
 programs/         outputs, inputs and programs of small functions
-sql/              questions about generated and benchmark databases
-datasets/         GSM8K, HotpotQA, Natural Questions and other rows
+datasets/         the base of every skill of a source in `symphony_fl.sources`, which also holds the benchmarks
 questions.py      questions in plain lines; proposals.py: tasks that a model writes
 requested.py      a user's question as a task
 expressions.py    arithmetic evaluated exactly; metrics.py: how answers are compared; numbers.py: the number in one
@@ -28,17 +27,11 @@ from functools import cached_property
 from symphony_fl import registry
 from symphony_fl.learning.skills.arithmetic import ARITHMETIC
 from symphony_fl.learning.skills.base import ProposalError, ProposingSkill, Skill, SkillError, Task
-from symphony_fl.learning.skills.datasets.gsm import GSM
-from symphony_fl.learning.skills.datasets.multihop import MULTIHOP
-from symphony_fl.learning.skills.datasets.openqa import OPENQA
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.datasets.sources import Source, parse_source, with_source
 from symphony_fl.learning.skills.programs.code import CODE
-from symphony_fl.learning.skills.sql.spider import SPIDER_SAMPLE
-from symphony_fl.learning.skills.sql.text2sql import TEXT2SQL
 
-_SQL: tuple[Skill, ...] = (TEXT2SQL, SPIDER_SAMPLE)
-_FAMILIES: tuple[tuple[Skill, ...], ...] = (ARITHMETIC, GSM, MULTIHOP, OPENQA, CODE, _SQL)
+_FAMILIES: tuple[tuple[Skill, ...], ...] = (ARITHMETIC, CODE)
 
 
 class _SkillTable(UserDict[str, Skill]):

@@ -9,6 +9,7 @@ linking.py    the tables, columns and cell values that a question's prompt shows
 queries.py    the structure of a generated query, and its SQL; shapes.py: random queries of each shape
 phrases.py    a generated query as an English question; generator.py: checked queries of an agent's tables
 scoring.py    comparison of a completion's result with the expected one
+reward.py     comparison of two queries, also on the variants of the data that variants.py draws
 questions.py  an owner's questions, with their SQL or their results
 invented.py   a copy with made-up cells, for training
 answers.py    execution of an answer on the live data
@@ -17,4 +18,5 @@ joins.py      missing joins, along routes.py; filters.py: conditions on related 
 candidates.py the model's queries and proposed ones, with their results and the model's scores
 voting.py     the choice among queries; vocabulary.py: their words; mismatches.py, repairs.py: their mistakes
 source.py     the kind; skill.py: its skill; results.py: a query's rows as text; selfplay/: its proposer
+benchmarks/   the skills of generated tables, Spider and BIRD
 """

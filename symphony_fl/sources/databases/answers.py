@@ -10,7 +10,7 @@ from symphony_fl.learning.executors.sql import Database, parse
 from symphony_fl.learning.executors.sql_guard import Row, Rows, SqlError, SqlLimits
 from symphony_fl.learning.executors.sql_process import File
 from symphony_fl.learning.skills.datasets.prompt_answer import QueryResult
-from symphony_fl.learning.skills.sql.text2sql import GOLD_LIMITS
+from symphony_fl.sources.databases.benchmarks.text2sql import GOLD_LIMITS
 from symphony_fl.sources.databases.postgres import query_server
 from symphony_fl.sources.databases.schema import Schema, read_day
 

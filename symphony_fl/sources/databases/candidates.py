@@ -18,8 +18,8 @@ from symphony_fl.data.names import list_names
 from symphony_fl.learning.executors.sql import parse
 from symphony_fl.learning.executors.sql_guard import Row, SqlError
 from symphony_fl.learning.skills.base import Scorer
-from symphony_fl.learning.skills.sql.text2sql import extract_query
 from symphony_fl.sources.databases.answers import OVER_LIMIT, execute_query
+from symphony_fl.sources.databases.benchmarks.text2sql import extract_query
 from symphony_fl.sources.databases.mismatches import Question, sum_penalties
 from symphony_fl.sources.databases.names import quote_cell, quote_name
 from symphony_fl.sources.databases.repairs import list_repairs

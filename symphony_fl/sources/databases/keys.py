@@ -14,7 +14,7 @@ from symphony_fl.learning.executors.sql import Database
 from symphony_fl.learning.executors.sql_catalogue import Entry
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.executors.sql_guard import SqlError
-from symphony_fl.learning.skills.sql.text2sql import GOLD_LIMITS
+from symphony_fl.sources.databases.benchmarks.text2sql import GOLD_LIMITS
 from symphony_fl.sources.databases.names import (
     TOPICS,
     is_label_column,

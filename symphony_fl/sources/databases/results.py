@@ -7,8 +7,8 @@ from contextlib import suppress
 from symphony_fl.errors import printable
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.executors.sql_guard import SqlError
-from symphony_fl.learning.skills.sql.text2sql import extract_query
 from symphony_fl.sources.databases.answers import run_query
+from symphony_fl.sources.databases.benchmarks.text2sql import extract_query
 from symphony_fl.sources.databases.schema import Schema
 from symphony_fl.sources.databases.scoring import selects_constant
 

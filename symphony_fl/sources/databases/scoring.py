@@ -1,6 +1,6 @@
 """Comparison of a completion's query with the expected result, without credit for a result that is right by luck.
 
-If the expected query is known, both must also agree on variants of the data (learning/skills/sql/reward.py). If only
+If the expected query is known, both must also agree on variants of the data (sources/databases/reward.py). If only
 its result is known, a query must select data instead of constants, and use a cell or number that the question names.
 """
 
@@ -17,11 +17,11 @@ from symphony_fl.data.errors import DataError
 from symphony_fl.learning.executors.sql import Database, canonicalize_rows, parse, same_result
 from symphony_fl.learning.executors.sql_functions import Cell
 from symphony_fl.learning.executors.sql_guard import Row, SqlError
-from symphony_fl.learning.skills.sql.reward import agrees, agrees_on_variants, fits
-from symphony_fl.learning.skills.sql.text2sql import GOLD_LIMITS
 from symphony_fl.sources.databases.answers import ServerDatabase, run_query
+from symphony_fl.sources.databases.benchmarks.text2sql import GOLD_LIMITS
 from symphony_fl.sources.databases.linking import find_values
 from symphony_fl.sources.databases.names import Words, contains_words, spell_cell, split_words
+from symphony_fl.sources.databases.reward import agrees, agrees_on_variants, fits
 from symphony_fl.sources.databases.schema import Schema, read_day
 from symphony_fl.sources.databases.tables import Table
 

@@ -22,8 +22,8 @@ from symphony_fl.data.templates import parse_template
 from symphony_fl.learning.skills.base import CONTROL, SkillError, Task, Vote, check_difficulty, is_reserved
 from symphony_fl.learning.skills.datasets.prompt_answer import Progress, PromptAnswer, QueryResult
 from symphony_fl.learning.skills.datasets.row_sets import Partition, RowSet, RowSource, split_rows
-from symphony_fl.learning.skills.sql.text2sql import extract_query
 from symphony_fl.sources.databases.answers import run_query
+from symphony_fl.sources.databases.benchmarks.text2sql import extract_query
 from symphony_fl.sources.databases.control import load_control
 from symphony_fl.sources.databases.files import stamp_database
 from symphony_fl.sources.databases.generator import Draft, Generator, divide_database

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from symphony_fl.data.errors import DataError
 from symphony_fl.errors import printable
 from symphony_fl.learning.skills.base import MIN_SUPPORT, Scorer
-from symphony_fl.learning.skills.sql.text2sql import extract_query
+from symphony_fl.sources.databases.benchmarks.text2sql import extract_query
 from symphony_fl.sources.databases.candidates import Candidate, CandidateSearch
 from symphony_fl.sources.databases.mismatches import Question, sum_penalties
 from symphony_fl.sources.databases.names import quote_name

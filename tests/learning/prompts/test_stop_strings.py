@@ -20,9 +20,9 @@ from symphony_fl.learning.prompts.stop_strings import before_stop, ending, is_st
 from symphony_fl.learning.rl.sampling import Rollout, generate
 from symphony_fl.learning.skills import SKILLS, Task
 from symphony_fl.learning.skills.base import After, ProposingSkill, Stop
-from symphony_fl.learning.skills.datasets.gsm import FORM
 from symphony_fl.learning.skills.programs.code import CODE
-from symphony_fl.learning.skills.sql.text2sql import TEXT2SQL
+from symphony_fl.sources.databases.benchmarks.text2sql import TEXT2SQL
+from symphony_fl.sources.rows.benchmarks.gsm import FORM
 from symphony_fl.toy.tiny import tiny_tokenizer
 
 MERGING = merging_tokenizer()

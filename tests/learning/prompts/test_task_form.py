@@ -13,8 +13,8 @@ from symphony_fl.learning.prompts.context import prompt_tokens
 from symphony_fl.learning.prompts.task_form import FEW_SHOT, TaskForm
 from symphony_fl.learning.rl.sampling import encode_prompts, generate
 from symphony_fl.learning.skills import SKILLS, Task
-from symphony_fl.learning.skills.datasets.gsm import FORM
-from symphony_fl.learning.skills.datasets.openqa import NQ_FORM
+from symphony_fl.sources.rows.benchmarks.gsm import FORM
+from symphony_fl.sources.rows.benchmarks.openqa import NQ_FORM
 
 TURNS = (
     "{{ bos_token }}{% for message in messages %}<|{{ message['role'] }}|>{{ message['content'] }}<|end|>{% endfor %}"

@@ -2,7 +2,7 @@
 
     gsm8k=openai/gsm8k:train              GSM8K's training split from the Hugging Face hub
     hotpotqa=/data/hotpot:validation      a folder with validation.jsonl, .json or .parquet
-    spider_sample=~/spider:dev            a Spider folder (``spider.py``), whose dev.json is asked
+    spider_sample=~/spider:dev            a Spider folder, whose dev.json is asked
     gsm8k=/data/gsm8k:train@0123456789abcdef   a folder that `symphony data` made, and the split's digest
 
 A folder is absolute or begins with ``~``: agents and server run in different folders.
@@ -14,13 +14,10 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Protocol, runtime_checkable
 
-from symphony_fl.learning.skills.base import Skill, SkillError
+from symphony_fl.learning.skills.base import Skill, SkillError, Task
 from symphony_fl.learning.skills.datasets.prepared import check_split
-from symphony_fl.learning.skills.datasets.rows import with_rows
-from symphony_fl.learning.skills.questions import QuestionSkill
-from symphony_fl.learning.skills.sql.spider import SpiderWorld, with_folder
-from symphony_fl.learning.skills.sql.text2sql import Text2SQL
 
 _BENCHMARKS = ("gsm8k", "nq", "hotpotqa", "text2sql", "spider_sample")
 _ENTRY = re.compile(
@@ -44,6 +41,23 @@ class Source:
 
     def __str__(self) -> str:
         return f"{self.skill}={self.place}:{self.split}{'@' if self.digest else ''}{self.digest}"
+
+    def check_prepared(self) -> bool:
+        """Return whether `symphony data` wrote the split. Raises SkillError if its digest is not the entry's."""
+        return check_split(Path(self.place).expanduser(), self.split, self.digest)
+
+
+@runtime_checkable
+class BenchmarkSkill(Protocol):
+    """A skill whose tasks are the rows of a dataset."""
+
+    def load_split(self, source: Source) -> Skill:
+        """Return a copy of the skill that draws from a split. Raises SkillError."""
+        ...
+
+    def list_tasks(self, source: Source) -> list[Task]:
+        """Return all tasks of a split. Raises SkillError."""
+        ...
 
 
 def parse_source(entry: str) -> Source:
@@ -71,13 +85,9 @@ def with_source(skill: Skill, source: Source) -> Skill:
     SkillError
         Its tasks are generated, or the rows are not there, not of its format, or not those of the entry's digest.
     """
-    folder = Path(source.place).expanduser()
-    prepared = check_split(folder, source.split, source.digest)
-    if isinstance(skill, QuestionSkill):
-        return with_rows(skill, source.place, source.split)
-    if isinstance(skill, Text2SQL) and isinstance(skill.world, SpiderWorld):
-        return with_folder(skill, folder, source.split, prepared)
-    raise SkillError(f"skill {skill.name!r} is generated: it takes no rows")
+    if not isinstance(skill, BenchmarkSkill):
+        raise SkillError(f"skill {skill.name!r} is generated: it takes no rows")
+    return skill.load_split(source)
 
 
 def list_sample_skills(skills: Iterable[str], entries: Iterable[str]) -> list[str]:

@@ -21,14 +21,14 @@ import numpy as np
 from symphony_fl.environment import format_install_command
 from symphony_fl.learning.skills.answers import extract_number
 from symphony_fl.learning.skills.base import After, ProposalError, SkillError
-from symphony_fl.learning.skills.datasets.loaders import Row
-from symphony_fl.learning.skills.datasets.rows import shipped
 from symphony_fl.learning.skills.expressions import evaluate
 from symphony_fl.learning.skills.metrics import gsm8k_answer
 from symphony_fl.learning.skills.numbers import read_number
 from symphony_fl.learning.skills.proposals import check_question, read_fields
 from symphony_fl.learning.skills.questions import Form, QuestionSkill
 from symphony_fl.learning.skills.text import without_thoughts
+from symphony_fl.sources.rows.benchmarks.loaders import Row
+from symphony_fl.sources.rows.benchmarks.rows import RowSkill, shipped
 
 HARDEST = 3
 _DRAWS = 1000  # a draw is of a given difficulty about once in three
@@ -184,6 +184,6 @@ _STOP = (After("####", "\n"), "\nQ:")
 _TOKENS = 256  # steps and answer; GSM8K's longest solutions need more, most need half
 
 GSM: tuple[QuestionSkill, ...] = (
-    QuestionSkill("gsm8k", FORM, shipped("gsm8k", read_gsm8k), score, _PROPOSALS, _LEVELS, _TOKENS, _STOP),
+    RowSkill("gsm8k", FORM, shipped("gsm8k", read_gsm8k), score, _PROPOSALS, _LEVELS, _TOKENS, _STOP),
     QuestionSkill("gsm_symbolic", FORM, draw_symbolic, score, _PROPOSALS, _LEVELS, _TOKENS, _STOP),
 )

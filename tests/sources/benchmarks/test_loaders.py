@@ -16,11 +16,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from symphony_fl.learning.skills import SkillError
-from symphony_fl.learning.skills.datasets.gsm import GSM
-from symphony_fl.learning.skills.datasets.loaders import FORMATS, SHIPPED, SHIPPED_SPLIT, load_rows
-from symphony_fl.learning.skills.datasets.multihop import MULTIHOP
-from symphony_fl.learning.skills.datasets.openqa import OPENQA
-from symphony_fl.learning.skills.datasets.rows import with_rows
+from symphony_fl.learning.skills.datasets.sources import Source, with_source
+from symphony_fl.sources.rows.benchmarks.gsm import GSM
+from symphony_fl.sources.rows.benchmarks.loaders import FORMATS, SHIPPED, SHIPPED_SPLIT, load_rows
+from symphony_fl.sources.rows.benchmarks.multihop import MULTIHOP
+from symphony_fl.sources.rows.benchmarks.openqa import OPENQA
 
 
 def _rows(format: str) -> list[dict]:
@@ -160,7 +160,7 @@ def test_missing_sources_are_reported(tmp_path: Path) -> None:
 
 def test_an_absent_hub_is_named() -> None:
     code = (
-        "from symphony_fl.learning.skills.datasets.loaders import load_rows\n"
+        "from symphony_fl.sources.rows.benchmarks.loaders import load_rows\n"
         "from symphony_fl.learning.skills import SkillError\n"
         "try: load_rows('gsm8k', 'openai/gsm8k-not-cached', 'train')\n"
         "except SkillError as error: print(error)\n"
@@ -176,7 +176,7 @@ def test_an_absent_hub_is_named() -> None:
 def test_other_rows_replace_the_shipped_ones(skill, tmp_path: Path) -> None:
     rows = _rows(skill.draw.format)
     _write(tmp_path, rows[:3], "validation.jsonl")
-    other = with_rows(skill, str(tmp_path), "validation")
+    other = with_source(skill, Source("mine", str(tmp_path), "validation"))
     shutil.rmtree(tmp_path)  # they were read at once
     assert other.name == skill.name and other.difficulties == range(1, 2)
     asked = {other.generate(np.random.default_rng(seed)).prompt for seed in range(60)}
@@ -190,18 +190,18 @@ def test_difficulties_are_those_of_the_rows(tmp_path: Path) -> None:
     rows = _rows("hotpotqa")
     hard = [row for row in rows if row["level"] == "hard"]
     _write(tmp_path, hard, "validation.jsonl")
-    skill = with_rows(MULTIHOP[0], str(tmp_path), "validation")
+    skill = with_source(MULTIHOP[0], Source("mine", str(tmp_path), "validation"))
     assert skill.difficulties == range(3, 4)
     with pytest.raises(SkillError, match="difficulty 1 is outside 3..3"):
         skill.generate(np.random.default_rng(0), 1)
     _write(tmp_path, [*hard, *(row for row in rows if row["level"] == "easy")])
     with pytest.raises(SkillError, match=r"difficulties \[1, 3\] but none of \[2\]"):
-        with_rows(MULTIHOP[0], str(tmp_path), "train")
+        with_source(MULTIHOP[0], Source("mine", str(tmp_path), "train"))
 
 
 def test_a_generated_skill_takes_no_rows() -> None:
     with pytest.raises(SkillError, match="skill 'multihop' is generated"):
-        with_rows(MULTIHOP[1], str(SHIPPED / "hotpotqa"), "train")
+        with_source(MULTIHOP[1], Source("mine", str(SHIPPED / "hotpotqa"), "train"))
 
 
 def test_listing_the_skills_reads_nothing_heavy() -> None:

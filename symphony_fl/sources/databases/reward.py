@@ -15,7 +15,7 @@ from typing import Any
 
 from symphony_fl.learning.executors.sql import Database, canonicalize_rows, parse
 from symphony_fl.learning.executors.sql_guard import Row, SqlError, SqlLimits
-from symphony_fl.learning.skills.sql.variants import Key, Variants
+from symphony_fl.sources.databases.variants import Key, Variants
 
 VARIANTS = 48
 MAX_TIES = 2000  # rows beyond a LIMIT that are searched for ties

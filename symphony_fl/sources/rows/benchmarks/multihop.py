@@ -20,9 +20,11 @@ import numpy as np
 
 from symphony_fl.learning.skills.answers import score_answer
 from symphony_fl.learning.skills.base import ProposalError
-from symphony_fl.learning.skills.datasets.loaders import Row
-from symphony_fl.learning.skills.datasets.rows import shipped
-from symphony_fl.learning.skills.datasets.world import (
+from symphony_fl.learning.skills.proposals import ReadingProposals, read_fields
+from symphony_fl.learning.skills.questions import Form, QuestionSkill
+from symphony_fl.sources.rows.benchmarks.loaders import Row
+from symphony_fl.sources.rows.benchmarks.rows import RowSkill, shipped
+from symphony_fl.sources.rows.benchmarks.world import (
     Names,
     ask,
     draw_chain,
@@ -33,8 +35,6 @@ from symphony_fl.learning.skills.datasets.world import (
     resolve,
     tell,
 )
-from symphony_fl.learning.skills.proposals import ReadingProposals, read_fields
-from symphony_fl.learning.skills.questions import Form, QuestionSkill
 
 _LEVELS = range(1, 4)
 _DISTRACTORS = 2  # distractor facts; fewer if the subjects have no unused relations, as with countries
@@ -147,7 +147,7 @@ def _count_hops(question: str) -> int:
 
 
 MULTIHOP: tuple[QuestionSkill, ...] = (
-    QuestionSkill(
+    RowSkill(
         "hotpotqa",
         HOTPOT_FORM,
         shipped("hotpotqa", read_hotpotqa),

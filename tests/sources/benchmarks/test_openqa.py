@@ -11,13 +11,13 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from symphony_fl.learning.skills import ProposalError, Task
-from symphony_fl.learning.skills.datasets.loaders import SHIPPED
-from symphony_fl.learning.skills.datasets.multihop import MULTIHOP
-from symphony_fl.learning.skills.datasets.openqa import OPENQA, READING_FORM
-from symphony_fl.learning.skills.datasets.world import read_facts
 from symphony_fl.learning.skills.metrics import normalise_answer
 from symphony_fl.learning.skills.proposals import ReadingProposals
 from symphony_fl.learning.tasks.task_sampler import held_out
+from symphony_fl.sources.rows.benchmarks.loaders import SHIPPED
+from symphony_fl.sources.rows.benchmarks.multihop import MULTIHOP
+from symphony_fl.sources.rows.benchmarks.openqa import OPENQA, READING_FORM
+from symphony_fl.sources.rows.benchmarks.world import read_facts
 
 NQ, READING = OPENQA
 PASSAGE = "The mill was built in 1801. It burned down in 1850. A school stands there today."

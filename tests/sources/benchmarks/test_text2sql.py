@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 from examples import examples
 from symphony_fl.learning.executors.sql import SqlLimits
 from symphony_fl.learning.skills import SKILLS, ProposalError, ProposingSkill, Task
-from symphony_fl.learning.skills.sql.questions import _TEMPLATES, Question, draw_question
-from symphony_fl.learning.skills.sql.spider import SPIDER_SAMPLE
-from symphony_fl.learning.skills.sql.tables import SchemaError, parse_schema, schema_text, scripts
-from symphony_fl.learning.skills.sql.text2sql import QUERY_CHARS, TEXT2SQL, Text2SQL, difficulty_of
 from symphony_fl.learning.skills.text import answer_block, question_of
 from symphony_fl.learning.tasks.task_sampler import held_out
+from symphony_fl.sources.databases.benchmarks.questions import _TEMPLATES, Question, draw_question
+from symphony_fl.sources.databases.benchmarks.spider import SPIDER_SAMPLE
+from symphony_fl.sources.databases.benchmarks.tables import SchemaError, parse_schema, schema_text, scripts
+from symphony_fl.sources.databases.benchmarks.text2sql import QUERY_CHARS, TEXT2SQL, Text2SQL, difficulty_of
 
 HEADER = "singer(id int, name text, age int); concert(id int, singer_id int, title text, year int)"
 every_skill = pytest.mark.parametrize("skill", (TEXT2SQL, SPIDER_SAMPLE), ids=lambda skill: skill.name)
@@ -270,5 +270,7 @@ def test_unfinished_reasoning_is_not_an_answer() -> None:
 
 def test_a_gold_query_timeout_does_not_fail_a_round(monkeypatch: pytest.MonkeyPatch) -> None:
     slow = "SELECT count(*) FROM " + ", ".join(f"singer s{n}" for n in range(9))
-    monkeypatch.setattr("symphony_fl.learning.skills.sql.text2sql.GOLD_LIMITS", SqlLimits(seconds=0.2))
+    monkeypatch.setattr(
+        "symphony_fl.sources.databases.benchmarks.text2sql.GOLD_LIMITS", SqlLimits(seconds=0.2)
+    )
     assert TEXT2SQL.verify(asked(slow), "SELECT 1") == 0.0

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from symphony_fl.learning.skills.base import SkillError
-from symphony_fl.learning.skills.datasets.loaders import ENDINGS, read_intact
+from symphony_fl.sources.rows.benchmarks.loaders import ENDINGS, read_intact
 
 
 def read_rows(source: str | Path, split: str, fields: Sequence[str]) -> list[dict[str, str]]:

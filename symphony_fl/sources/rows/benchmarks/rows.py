@@ -12,9 +12,10 @@ from functools import cached_property
 
 import numpy as np
 
-from symphony_fl.learning.skills.base import SkillError
-from symphony_fl.learning.skills.datasets.loaders import SHIPPED, SHIPPED_SPLIT, Row, load_rows
+from symphony_fl.learning.skills.base import SkillError, Task
+from symphony_fl.learning.skills.datasets.sources import Source
 from symphony_fl.learning.skills.questions import QuestionSkill
+from symphony_fl.sources.rows.benchmarks.loaders import SHIPPED, SHIPPED_SPLIT, Row, load_rows
 
 
 @dataclass(frozen=True)
@@ -59,24 +60,27 @@ def shipped(format: str, read: Callable[[Row], tuple[str, str, int]]) -> RowDraw
     return RowDraw(format, read, source=str(SHIPPED / format), split=SHIPPED_SPLIT)
 
 
-def with_rows(skill: QuestionSkill, source: str, split: str) -> QuestionSkill:
-    """Return a copy of the skill with rows loaded from a folder or a hub dataset ``owner/name``.
+@dataclass(frozen=True)
+class RowSkill(QuestionSkill):
+    """A `BenchmarkSkill` whose questions are rows of a folder or of a hub dataset ``owner/name``."""
 
-    Its difficulties are those the rows have.
+    draw: RowDraw
 
-    Raises
-    ------
-    SkillError
-        The skill is generated, ``load_rows`` failed, or a difficulty between others has no row.
-    """
-    if not isinstance(skill.draw, RowDraw):
-        raise SkillError(f"skill {skill.name!r} is generated: it takes no rows")
-    draw = replace(skill.draw, source=source, split=split)
-    levels = sorted(draw.by_difficulty)
-    difficulties = range(levels[0], levels[-1] + 1)
-    missing = sorted(set(difficulties) - set(levels))
-    if missing:
-        raise SkillError(
-            f"{draw.format} rows of {source}, {split}: difficulties {levels} but none of {missing}"
-        )
-    return replace(skill, draw=draw, difficulties=difficulties)
+    def load_split(self, source: Source) -> RowSkill:
+        """Return a copy with a split's rows and their difficulties. Raises SkillError, also for a gap in those."""
+        source.check_prepared()
+        draw = replace(self.draw, source=source.place, split=source.split)
+        levels = sorted(draw.by_difficulty)
+        difficulties = range(levels[0], levels[-1] + 1)
+        if missing := sorted(set(difficulties) - set(levels)):
+            raise SkillError(
+                f"{draw.format} rows of {source.place}, {source.split}: difficulties {levels} but none of {missing}"
+            )
+        return replace(self, draw=draw, difficulties=difficulties)
+
+    def list_tasks(self, source: Source) -> list[Task]:
+        return [
+            Task(self.name, self.form.prompt(question), answer, level)
+            for level, rows in self.load_split(source).draw.by_difficulty.items()
+            for question, answer in rows
+        ]

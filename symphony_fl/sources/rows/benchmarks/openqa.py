@@ -16,11 +16,11 @@ from collections.abc import Sequence
 import numpy as np
 
 from symphony_fl.learning.skills.answers import score_answer
-from symphony_fl.learning.skills.datasets.loaders import Row
-from symphony_fl.learning.skills.datasets.rows import shipped
-from symphony_fl.learning.skills.datasets.world import Names, draw_chain, follow, tell
 from symphony_fl.learning.skills.proposals import SENTENCES_PER_LEVEL, ReadingProposals
 from symphony_fl.learning.skills.questions import Form, QuestionSkill
+from symphony_fl.sources.rows.benchmarks.loaders import Row
+from symphony_fl.sources.rows.benchmarks.rows import RowSkill, shipped
+from symphony_fl.sources.rows.benchmarks.world import Names, draw_chain, follow, tell
 
 _HARDEST = 3
 
@@ -69,7 +69,7 @@ def read_nq(row: Row) -> tuple[str, str, int]:
 
 
 OPENQA: tuple[QuestionSkill, ...] = (
-    QuestionSkill(
+    RowSkill(
         "nq", NQ_FORM, shipped("nq_open", read_nq), score, ReadingProposals(), range(1, 2), max_new_tokens=32
     ),
     QuestionSkill(

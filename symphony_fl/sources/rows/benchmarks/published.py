@@ -19,8 +19,8 @@ from pathlib import Path
 from typing import Any
 
 from symphony_fl.learning.skills.base import SkillError
-from symphony_fl.learning.skills.datasets.loaders import FORMATS, Row, read_file, right_rows
 from symphony_fl.learning.skills.datasets.prepared import Split, described
+from symphony_fl.sources.rows.benchmarks.loaders import FORMATS, Row, read_file, right_rows
 
 
 @dataclass(frozen=True)

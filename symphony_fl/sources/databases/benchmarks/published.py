@@ -21,10 +21,10 @@ from pathlib import Path
 from symphony_fl.learning.executors.sql import hold_files
 from symphony_fl.learning.executors.sql_guard import SqlError
 from symphony_fl.learning.skills.base import SkillError
-from symphony_fl.learning.skills.datasets.loaders import Row, read_file
 from symphony_fl.learning.skills.datasets.prepared import Split, described
-from symphony_fl.learning.skills.datasets.published import some
-from symphony_fl.learning.skills.sql.spider import judged_level, read_headers
+from symphony_fl.sources.databases.benchmarks.spider import judged_level, read_headers
+from symphony_fl.sources.rows.benchmarks.loaders import Row, read_file
+from symphony_fl.sources.rows.benchmarks.published import some
 
 
 @dataclass(frozen=True)

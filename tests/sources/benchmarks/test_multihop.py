@@ -12,9 +12,11 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from symphony_fl.learning.skills import ProposalError
-from symphony_fl.learning.skills.datasets.loaders import SHIPPED
-from symphony_fl.learning.skills.datasets.multihop import MULTIHOP, WORLD_FORM
-from symphony_fl.learning.skills.datasets.world import (
+from symphony_fl.learning.skills.metrics import normalise_answer
+from symphony_fl.learning.tasks.task_sampler import TaskSampler, held_out
+from symphony_fl.sources.rows.benchmarks.loaders import SHIPPED
+from symphony_fl.sources.rows.benchmarks.multihop import MULTIHOP, WORLD_FORM
+from symphony_fl.sources.rows.benchmarks.world import (
     RELATIONS,
     ask,
     draw_chain,
@@ -22,8 +24,6 @@ from symphony_fl.learning.skills.datasets.world import (
     read_question,
     resolve,
 )
-from symphony_fl.learning.skills.metrics import normalise_answer
-from symphony_fl.learning.tasks.task_sampler import TaskSampler, held_out
 
 seeds = st.integers(0, 2**32 - 1)
 HOTPOT, WORLD = MULTIHOP

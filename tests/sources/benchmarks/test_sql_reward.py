@@ -8,10 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from shop_database import run_script
 
-from symphony_fl.learning.skills.sql.questions import Question
-from symphony_fl.learning.skills.sql.reward import fits
-from symphony_fl.learning.skills.sql.spider import SpiderWorld
-from symphony_fl.learning.skills.sql.text2sql import Text2SQL
+from symphony_fl.sources.databases.benchmarks.questions import Question
+from symphony_fl.sources.databases.benchmarks.spider import SpiderWorld
+from symphony_fl.sources.databases.benchmarks.text2sql import Text2SQL
+from symphony_fl.sources.databases.reward import fits
 from symphony_fl.sources.databases.schema import load_schema
 from symphony_fl.sources.databases.scoring import Expected, has_expected_result, score_query
 

@@ -11,11 +11,10 @@ import numpy as np
 import pytest
 
 from symphony_fl.learning.skills import ProposalError, SkillError
-from symphony_fl.learning.skills.datasets.loaders import SHIPPED
-from symphony_fl.learning.skills.sql.spider import SPIDER_SAMPLE, SpiderWorld
-from symphony_fl.learning.skills.sql.text2sql import Text2SQL, difficulty_of
+from symphony_fl.sources.databases.benchmarks.spider import SAMPLE_FOLDER, SPIDER_SAMPLE, SpiderWorld
+from symphony_fl.sources.databases.benchmarks.text2sql import Text2SQL, difficulty_of
 
-FOLDER = SHIPPED / "spider"
+FOLDER = SAMPLE_FOLDER
 
 
 def test_spiders_format() -> None:

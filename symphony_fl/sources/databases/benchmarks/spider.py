@@ -18,7 +18,7 @@ import logging
 import re
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -26,13 +26,14 @@ import numpy as np
 
 from symphony_fl.learning.executors.sql import Database, hold_files
 from symphony_fl.learning.executors.sql_guard import SqlError
-from symphony_fl.learning.skills.base import SkillError
-from symphony_fl.learning.skills.datasets.loaders import SHIPPED
-from symphony_fl.learning.skills.datasets.text_rows import read_rows
-from symphony_fl.learning.skills.sql.questions import Question
-from symphony_fl.learning.skills.sql.tables import SchemaError
-from symphony_fl.learning.skills.sql.text2sql import Text2SQL, difficulty_of, gold_rows
+from symphony_fl.learning.skills.base import SkillError, Task
+from symphony_fl.learning.skills.datasets.sources import Source
+from symphony_fl.sources.databases.benchmarks.questions import Question
+from symphony_fl.sources.databases.benchmarks.tables import SchemaError
+from symphony_fl.sources.databases.benchmarks.text2sql import Text2SQL, difficulty_of, gold_rows
+from symphony_fl.sources.rows.benchmarks.text_rows import read_rows
 
+SAMPLE_FOLDER = Path(__file__).parent / "spider_sample"
 _LOG = logging.getLogger(__name__)
 _TYPES = {"text": "text", "number": "number", "time": "time", "boolean": "boolean", "others": "other"}
 _PLAIN_NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
@@ -182,21 +183,30 @@ def judged_level(file: Path, query: str) -> int:
     return difficulty_of(query)
 
 
-def with_folder(skill: Text2SQL, folder: Path, split: str, prepared: bool = False) -> Text2SQL:
-    """Return a copy of the skill that loads ``folder/split.json`` and the folder's databases.
+@dataclass(frozen=True)
+class SpiderSkill(Text2SQL):
+    """A `BenchmarkSkill` whose questions and databases are in a folder of Spider's format."""
 
-    ``prepared`` means that `symphony data` has already run the gold queries, so its stored difficulties are reused.
+    world: SpiderWorld
 
-    Raises
-    ------
-    SkillError
-        A file or the folder of databases is not there, or not of Spider's format.
-    """
-    for part in (f"{split}.json", "tables.json", "database"):
-        if not (folder / part).exists():
-            raise SkillError(f"folder {folder}: no {part} in it")
-    world = SpiderWorld(folder, rows=folder / f"{split}.json", prepared=prepared)
-    return replace(skill, world=world, difficulties=world.difficulties())
+    def load_split(self, source: Source) -> SpiderSkill:
+        """Return a copy that loads ``SPLIT.json``. Raises SkillError if a part is missing or of another format.
+
+        If `symphony data` has already run the gold queries, its stored difficulties are reused.
+        """
+        folder = Path(source.place).expanduser()
+        prepared = source.check_prepared()
+        for part in (f"{source.split}.json", "tables.json", "database"):
+            if not (folder / part).exists():
+                raise SkillError(f"folder {folder}: no {part} in it")
+        world = SpiderWorld(folder, rows=folder / f"{source.split}.json", prepared=prepared)
+        return replace(self, world=world, difficulties=world.difficulties())
+
+    def list_tasks(self, source: Source) -> list[Task]:
+        world = self.load_split(source).world
+        if world.folder != self.world.folder:
+            raise SkillError(f"{str(source)!r}: tasks.sources must name the same folder, for its databases")
+        return [self.task(question, level) for question, level in world.list_questions()]
 
 
 def read_headers(path: Path) -> dict[str, str]:
@@ -246,5 +256,5 @@ _EXAMPLES = (
     "SQL: SELECT count(*) FROM animal WHERE age > 3\n\n"
 )
 
-SPIDER_SAMPLE = Text2SQL("spider_sample", SpiderWorld(SHIPPED / "spider"), _EXAMPLES)
-"""Questions of our own in Spider's format. For Spider itself: ``with_folder``, or a recipe's ``tasks.sources``."""
+SPIDER_SAMPLE = SpiderSkill("spider_sample", SpiderWorld(SAMPLE_FOLDER), _EXAMPLES)
+"""Questions of our own in Spider's format. A recipe's ``tasks.sources`` names Spider itself."""

@@ -16,11 +16,11 @@ from hypothesis import strategies as st
 
 from examples import examples
 from symphony_fl.learning.skills import ProposalError, SkillError, Task
-from symphony_fl.learning.skills.datasets.gsm import FORM, GSM, ExpressionProposals, level_of, score
-from symphony_fl.learning.skills.datasets.loaders import SHIPPED
 from symphony_fl.learning.skills.expressions import evaluate
 from symphony_fl.learning.skills.questions import QuestionSkill
 from symphony_fl.learning.tasks.task_sampler import TaskSampler, held_out
+from symphony_fl.sources.rows.benchmarks.gsm import FORM, GSM, ExpressionProposals, level_of, score
+from symphony_fl.sources.rows.benchmarks.loaders import SHIPPED
 
 seeds = st.integers(0, 2**32 - 1)
 GENERATED = GSM[1]

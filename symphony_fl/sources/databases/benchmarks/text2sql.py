@@ -34,16 +34,16 @@ from symphony_fl.learning.skills.base import (
     Task,
     draw_difficulty,
 )
-from symphony_fl.learning.skills.sql.questions import SHOTS, Question, draw_question
-from symphony_fl.learning.skills.sql.reward import agrees, agrees_on_variants
-from symphony_fl.learning.skills.sql.tables import (
+from symphony_fl.learning.skills.text import BLANK, answer_block, answer_line, question_of
+from symphony_fl.sources.databases.benchmarks.questions import SHOTS, Question, draw_question
+from symphony_fl.sources.databases.benchmarks.tables import (
     HEADER_CHARS,
     SchemaError,
     parse_schema,
     schema_text,
     scripts,
 )
-from symphony_fl.learning.skills.text import BLANK, answer_block, answer_line, question_of
+from symphony_fl.sources.databases.reward import agrees, agrees_on_variants
 
 _LOG = logging.getLogger(__name__)
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from symphony_fl.data.tables import HUB_NAME
 from symphony_fl.learning.skills.base import SkillError
-from symphony_fl.learning.skills.datasets import published
 from symphony_fl.learning.skills.datasets.prepared import Split, write_splits
-from symphony_fl.learning.skills.sql import published as published_sql
+from symphony_fl.sources.databases.benchmarks import published as published_sql
+from symphony_fl.sources.rows.benchmarks import published
 
 HELD_OUT = 200
 SQL_SKILL = "spider_sample"

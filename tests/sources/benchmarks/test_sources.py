@@ -19,8 +19,9 @@ from symphony_fl.build.components import held_out_tasks
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.learning.skills import SkillError, get_skill, install_rows
 from symphony_fl.learning.skills.base import is_reserved
-from symphony_fl.learning.skills.datasets.loaders import SHIPPED
 from symphony_fl.learning.skills.datasets.sources import Source, describe_test_splits, parse_source
+from symphony_fl.sources.databases.benchmarks.spider import SAMPLE_FOLDER
+from symphony_fl.sources.rows.benchmarks.loaders import SHIPPED
 
 
 @pytest.fixture(autouse=True)
@@ -119,7 +120,7 @@ def test_one_skill_has_one_source(folder: Path) -> None:
 
 
 def test_a_folder_of_spider(tmp_path: Path) -> None:
-    shutil.copytree(SHIPPED / "spider", tmp_path / "spider")
+    shutil.copytree(SAMPLE_FOLDER, tmp_path / "spider")
     rows = json.loads((tmp_path / "spider" / "dev.json").read_text())
     (tmp_path / "spider" / "few.json").write_text(json.dumps([row | {"question": "What?"} for row in rows]))
     install_rows([f"spider_sample={tmp_path / 'spider'}:few"], ["spider_sample"])

@@ -1,5 +1,7 @@
 """Cost of the exchange: bytes against the entropy bound, time against torch.topk and memcpy, and peak memory.
 
+    python scripts/bench/exchange.py
+
 One row per size, density, selection and coding, all on the same vector in the same process:
 
     entries, density, selection, coding
@@ -16,6 +18,7 @@ Times are the minimum over `repeats`, because noise on a shared machine only add
 
 from __future__ import annotations
 
+import json
 import math
 import time
 import tracemalloc
@@ -138,3 +141,7 @@ def _build_session(entries: int, selection: str, density: float, coding: str) ->
         selection=build_selection(selection, layout, density, seed=1),
         codec=build_codec(coding),
     )
+
+
+if __name__ == "__main__":
+    print(json.dumps(run(), indent=2))

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from symphony_fl.learning.skills.sql.tables import WORDS, Table, parse_schema, schema_text
+from symphony_fl.sources.databases.benchmarks.tables import WORDS, Table, parse_schema, schema_text
 
 
 @dataclass(frozen=True)
