@@ -41,14 +41,15 @@ class Bounds:
         self.owed = OWED
         if recipe.aggregates:
             self.owed = min(OWED, math.ceil(1 / recipe_density(recipe, initial.size).at(0)))
+        self.bootstrap: float = getattr(recipe.selfplay, "bootstrap_change", 0.0)
 
     def largest(self, round: int) -> float:
         """Return the limit on a coordinate's absolute change in an update of `round`.
 
-        It is the change of at most `OWED` rounds. If updates hold values instead of differences,
+        It is the bootstrap's change plus that of at most `OWED` rounds. If updates hold values instead of differences,
         the change is from the initial adapter, over max(`OWED`, `round`) rounds.
         """
-        return self.step * (max(OWED, round) if self.values else self.owed)
+        return self.bootstrap + self.step * (max(OWED, round) if self.values else self.owed)
 
     def kept(self, offer: Offer, round: int) -> Offer:
         """Return the outgoing update with each coordinate's change clipped to `largest(round)`."""

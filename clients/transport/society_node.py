@@ -121,7 +121,7 @@ class SocietyNode:
     def call[T](self, step: Callable[[], T]) -> T:
         """Run a function on the endpoint's thread, where it may access the member, and return its result."""
 
-        async def run_step[T]() -> T:
+        async def run_step() -> T:
             return step()
 
         return self._endpoint.loop.wait(run_step(), GRACE)

@@ -31,7 +31,10 @@ def runs_queries(skill: object) -> bool:
 
 def omits_joins(recipe: Recipe) -> bool:
     """Return whether a model writes queries in the short form, which runs only after Symphony-FL has completed it."""
-    return any(rows.is_database and rows.grammar != "templates" for rows in recipe.tasks.rows)
+    return any(
+        "grammar" in get_source(rows).own_options and rows.grammar != "templates"
+        for rows in recipe.tasks.rows
+    )
 
 
 def is_export(folder: Path) -> bool:

@@ -27,6 +27,7 @@ from symphony_fl.config.learning import (
     GRPOOptions,
     ModelOptions,
     RequestsOptions,
+    SelfPlayOptions,
     TaskOptions,
     TRLOptions,
 )
@@ -108,6 +109,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
     EpidemicOptions: {"decay": 0.0, "match_rate": False},
     TreeOptions: {"match_rate": False},
     FedAvgOptions: {"dtype": "float32"},
+    SelfPlayOptions: {"bootstrap_change": 0.0},
     RequestsOptions: {"reply_kl": 0.0},
     CellsOptions: {"agreement": 0.5},
     LimitOptions: {"threads": 0, "memory": "auto", "minutes": 0.0, "divergence": "continue"},

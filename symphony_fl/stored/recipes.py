@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -17,7 +18,7 @@ from pydantic import ValidationError
 
 from symphony_fl.config.explain import explain
 from symphony_fl.config.layers import WANTED, ValueTypeError, chosen, is_section
-from symphony_fl.config.option import Options, get_options
+from symphony_fl.config.option import Options
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.rows import RowsOptions
 from symphony_fl.stored.added_options import (
@@ -91,8 +92,11 @@ def is_stored_recipe(values: Mapping[str, Any]) -> bool:
 def upgrade_recipe(values: dict[str, Any]) -> dict[str, Any]:
     """Return a stored recipe in today's sections, with its `version`. Raises ValueError if it cannot be read."""
     values = _translate_stored(values) if _is_flat(values) else values
-    if _replace_removed_values(values):
-        values["selfplay"]["bootstrap"] = 0  # the agents' states hold it, and the initial adapter does not
+    if _replace_removed_values(values):  # the agents' states hold the bootstrap
+        with suppress(KeyError, TypeError, ValueError):  # validation reports a malformed value
+            play = values["selfplay"]
+            change = float(play["bootstrap"]) * float(play["bootstrap_rate"])
+            play |= {"bootstrap": 0, "bootstrap_change": change}
     return values | {"version": read_version(values)}
 
 
@@ -192,6 +196,7 @@ def _translate_settings(old: Settings) -> dict[str, Any]:
         "selfplay": old["selfplay.proposer"] if old["selfplay.enabled"] else "none",
         "selfplay.most": 1.0,
         "selfplay.bootstrap": 0,  # it was part of round 1
+        "selfplay.bootstrap_change": float(old["selfplay.bootstrap"] * old["learner.learning_rate"]),
         "selfplay.bootstrap_batch": old["learner.prompts"],
         "selfplay.bootstrap_rate": old["learner.learning_rate"],
         "exchange.rule.keep": float(old["exchange.keep"]),
@@ -235,7 +240,7 @@ def _drop_ineffective_settings(new: Settings) -> None:
 def _nest_settings(schema: type[Options], settings: Settings, prefix: str = "") -> dict[str, Any]:
     """Nest flat dotted `settings` by the sections of `schema`, leaving out the options of unselected components."""
     values: dict[str, Any] = {}
-    for name, field in get_options(schema).items():
+    for name, field in schema.model_fields.items():
         key = prefix + name
         component = chosen(field)
         if component is None and is_section(field.annotation):

@@ -130,7 +130,7 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
     sample = costs.sample
     train = costs.train
     options = recipe.tasks.rows[0]
-    beams = max(1, options.candidates) if options.is_database else 1
+    beams = max(1, options.candidates) if "candidates" in get_source(options).own_options else 1
 
     def evaluate(rows: int, lengths: Costs = costs, *, is_start: bool = False) -> float:
         """Return the wall-clock seconds to evaluate every distinct adapter on this many rows."""

@@ -16,7 +16,7 @@ from symphony_fl.data.examples import Example, Examples
 from symphony_fl.data.names import list_names
 from symphony_fl.data.turns import THINK_END
 from symphony_fl.learning.privacy.accounting import Cost
-from symphony_fl.learning.privacy.counts import Key, release_count, release_frequent
+from symphony_fl.learning.privacy.counts import release_count, release_frequent
 from symphony_fl.learning.skills import SkillError
 from symphony_fl.learning.skills.answers import infer_metric
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
@@ -80,7 +80,7 @@ def survey_rows(skill: PromptAnswer, tokenizer: Tokenizer, cost: Cost) -> Survey
     columns = [source.select_reader(index).columns for source, index in selected]
     answers = [example.answers[0] for example in examples if example.answers]
 
-    def release(name: str, keys: Iterable[Key]) -> Counter[Key]:
+    def release[Key](name: str, keys: Iterable[Key]) -> Counter[Key]:
         return release_frequent(keys, Cost(SHARES[name] * cost.epsilon, SHARES[name] * cost.delta))
 
     def measure(text: str) -> int:

@@ -66,7 +66,7 @@ def draw(agents: int, skills: int, requests: int, seed: int) -> list[Request]:
         able = np.flatnonzero(world.known[:, skill])
         chosen = world.rng.choice(able, min(BIDS, able.size), replace=False)
         wanted = Requirements((world.skills[skill],))
-        offers = [(agent, world.offer(agent, wanted, SECONDS)) for agent in chosen]
+        offers = [(agent, world.offer(agent, wanted, SECONDS)) for agent in chosen.tolist()]
         bids = tuple(Bid(world.dids[agent], b"", terms) for agent, terms in offers if terms is not None)
         expected, rewards = world.outcomes(chosen, skill, SECONDS)
         cost = np.array([bid.terms.cost for bid in bids])

@@ -129,4 +129,4 @@ class CollabEval:
 
 
 def _shuffle_opinions(opinions: Sequence[Choice], rng: np.random.Generator) -> list[Choice]:
-    return [opinions[index] for index in rng.permutation(len(opinions))]
+    return [opinions[index] for index in rng.permutation(len(opinions)).tolist()]

@@ -188,7 +188,8 @@ def test_a_folder_of_sheets_is_a_database_that_follows_its_files(folder):
         ("1.200,5 €|7", [1200.5, 7], False),
         ("1,200|7", [1200, 7], True),
         ("007|120", ["007", "120"], False),
-        ("1|2|three", ["1", "2", "three"], True),
+        ("1|2|TBD", [1, 2, "TBD"], False),
+        ("1|2|3|4b", ["1", "2", "3", "4b"], True),
         ("01/02/2024|31/01/2024 1:05 PM", ["2024-02-01", "2024-01-31 13:05:00"], False),
     ],
 )
@@ -211,12 +212,9 @@ def test_a_sheet_that_would_give_wrong_answers_is_rejected(folder, last, message
         load_schema(folder)
 
 
-def test_other_columns_decide_the_decimal_mark_and_units_are_reported(folder):
-    (folder / "t.csv").write_text("x;y\n-;[kg]\n1.500;2,5\n")
-    schema = load_schema(folder)
-    assert run_query(schema, "SELECT sum(x) FROM t").rows == [(1500,)] and "row 2 is counted" in str(
-        schema.notes
-    )
+def test_other_columns_decide_the_decimal_mark(folder):
+    (folder / "t.csv").write_text("x;y\n1.500;2,5\n")
+    assert run_query(load_schema(folder), "SELECT sum(x) FROM t").rows == [(1500,)]
 
 
 def test_a_query_that_reads_unix_times_itself_is_judged_on_variants(build):

@@ -124,7 +124,7 @@ def more_facts(rng: np.random.Generator, names: Names, facts: Sequence[Fact], mo
 
 def tell(rng: np.random.Generator, facts: Sequence[Fact]) -> str:
     """Format the facts as one line, in random order."""
-    return " ".join(str(facts[i]) for i in rng.permutation(len(facts)))
+    return " ".join(str(facts[i]) for i in rng.permutation(len(facts)).tolist())
 
 
 def read_facts(text: str) -> list[Fact]:
