@@ -1,5 +1,6 @@
 """The hardware probe on this machine, and the commands that report it."""
 
+import re
 import subprocess
 import sys
 from importlib.metadata import version
@@ -15,7 +16,7 @@ from symphony_fl.learning.model.base_model import load_base
 from symphony_fl.learning.rl.step_check import check_training_step
 
 pytestmark = pytest.mark.usefixtures("restore_process_settings")
-needs_cpu_build = pytest.mark.skipif("+cpu" not in torch.__version__, reason="needs PyTorch's CPU build")
+needs_no_accelerator = pytest.mark.skipif(not hardware.explain_unusable_build(), reason="may have a GPU")
 
 
 @pytest.fixture
@@ -26,7 +27,7 @@ def restore_process_settings(monkeypatch):
 
 
 @pytest.mark.integration
-@needs_cpu_build
+@needs_no_accelerator
 def test_auto_explains_the_cpu_without_importing_torch():
     code = """
 import sys
@@ -37,8 +38,14 @@ report_resources(recipe, plan_resources(recipe, in_process=True), print)
 print("torch" in sys.modules)
 """
     output = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
-    assert output.startswith(f"float32 on the CPU, because PyTorch {torch.__version__} is a CPU-only build;")
+    assert re.match(r"float32 on the CPU, because .*(is a CPU-only build|has no NVIDIA driver);", output)
     assert output.endswith("False\n")
+
+
+@needs_no_accelerator
+def test_a_process_with_torch_starts_no_probe_without_a_driver(monkeypatch):
+    monkeypatch.setattr(hardware, "_run_probe", lambda: pytest.fail("a child process was started"))
+    assert hardware.probe_hardware() == hardware.Hardware(problem=hardware.explain_unusable_build())
 
 
 def test_a_crashing_driver_leaves_the_cpu(tmp_path, monkeypatch):

@@ -6,8 +6,8 @@ on an accelerator.
 
 from __future__ import annotations
 
+import ctypes
 import json
-import shutil
 import subprocess
 import sys
 import time
@@ -99,7 +99,8 @@ def probe_hardware() -> Hardware:
     """Return this machine's accelerators. The result is cached until `expire_probe` drops it."""
     global _probed
     if _probed is None:
-        hardware = Hardware(problem=describe_cpu_build()) if _has_imported_cpu_build() else _run_probe()
+        problem = explain_unusable_build() if "torch" in sys.modules else ""  # saves the child's import
+        hardware = Hardware(problem=problem) if problem else _run_probe()
         _probed = time.monotonic(), hardware
     return _probed[1]
 
@@ -111,20 +112,24 @@ def expire_probe() -> None:
         _probed = None
 
 
-def describe_cpu_build() -> str:
-    """Explain that the installed PyTorch supports no accelerator."""
-    fix = "; this machine has an NVIDIA driver, so install a CUDA build" if shutil.which("nvidia-smi") else ""
-    return f"PyTorch {version('torch')} is a CPU-only build{fix}"
-
-
-def _has_imported_cpu_build() -> bool:
-    """Return whether torch is already imported and supports no accelerator. Never imports it anew."""
-    if "torch" not in sys.modules:
-        return False
+def explain_unusable_build() -> str:
+    """Return why the installed PyTorch can have no accelerator here, or "" if it may. Initializes no device."""
     import torch
 
-    with suppress(RuntimeError):  # PyTorch 2.6 raises instead of returning None
-        return torch.accelerator.current_accelerator() is None
+    accelerator = torch.accelerator.current_accelerator()
+    if accelerator is None:
+        fix = "; this machine has an NVIDIA driver, so install a CUDA build" if _has_nvidia_driver() else ""
+        return f"PyTorch {version('torch')} is a CPU-only build{fix}"
+    is_nvidia = accelerator.type == "cuda" and torch.version.hip is None
+    return "this machine has no NVIDIA driver" if is_nvidia and not _has_nvidia_driver() else ""
+
+
+def _has_nvidia_driver() -> bool:
+    """Return whether the library through which CUDA reaches its driver can be loaded."""
+    try:
+        ctypes.CDLL("libcuda.so.1")
+    except OSError:
+        return False
     return True
 
 

@@ -11,7 +11,7 @@ import torch
 
 from symphony_fl.errors import get_first_line
 from symphony_fl.learning.model.free_memory import is_unified, read_free_memory, read_total_memory
-from symphony_fl.learning.model.hardware import Accelerator, Hardware, describe_cpu_build
+from symphony_fl.learning.model.hardware import Accelerator, Hardware, explain_unusable_build
 from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.model.modules import quantization
 
@@ -60,8 +60,8 @@ def _explain_absence() -> str:
     """Return the reason why PyTorch has no accelerator here."""
     if torch.backends.mps.is_built():  # type: ignore[no-untyped-call]
         return "Apple's GPU needs Apple silicon and a macOS that this PyTorch supports"
-    if not torch.backends.cuda.is_built():  # type: ignore[no-untyped-call]
-        return describe_cpu_build()
+    if problem := explain_unusable_build():
+        return problem
     if os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1"):
         return "CUDA_VISIBLE_DEVICES hides all GPUs"
     try:
