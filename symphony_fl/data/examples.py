@@ -172,7 +172,7 @@ class Examples(Sequence[Example]):
             lines.append(f"Every reply is an example, including {earlier:,} before the end of a conversation")
         deciding = find_deciding_columns(self._table, self.unused_columns, self._conflicts)
         is_plain = self.columns.layout is None
-        revealing = self._find_revealing_columns()
+        revealing = self.find_revealing_columns()
         lines += describe_unused(
             self.unused_columns, deciding, is_plain=is_plain, is_chat=self.conversational, revealing=revealing
         )
@@ -184,7 +184,7 @@ class Examples(Sequence[Example]):
                 )
         return [printable(line) for line in lines]
 
-    def _find_revealing_columns(self) -> list[str]:
+    def find_revealing_columns(self) -> list[str]:
         """Return the columns that end with the answer, judging by evenly spaced rows."""
         indices = range(0, len(self), max(1, len(self) // _SAMPLE))
         rows = [(self.get_row(index), "".join(self._read_answers(index)[:1])) for index in indices]

@@ -111,6 +111,15 @@ def test_the_config_for_flowertune_gets_no_advice_to_show_the_answer(loop, alpac
     assert "add {text}" not in caplog.text
 
 
+def test_an_inferred_prompt_that_ends_with_the_answer_is_rejected(chat_model, tmp_path, capsys):
+    file = tmp_path / "rows.csv"
+    file.write_text("text,answer\n" + "".join(f"Double {n}. Answer: {2 * n},{2 * n}\n" for n in range(40)))
+    words = ["train", str(file), "--model", chat_model, "--dry-run", "--run-dir", str(tmp_path / "run")]
+    assert main(words) == 2
+    assert "the column 'text' ends with the answer" in capsys.readouterr().err
+    assert main([*words, "--prompt", "text"]) == 0
+
+
 def test_a_template_with_the_answer_gets_a_warning(alpaca, chat_model, tmp_path, capsys):
     words = ["train", alpaca, "--model", chat_model, "--dry-run", "--run-dir", str(tmp_path / "run")]
     assert main([*words, "--template", "{instruction} {text}"]) == 0

@@ -12,6 +12,7 @@ from symphony_fl.build.preflight import sample_indices
 from symphony_fl.config.paths import parse_reward_model
 from symphony_fl.config.rows import MAX_LISTED_LABELS, RowsOptions
 from symphony_fl.data.conversations import has_chat_markup
+from symphony_fl.data.errors import DataError
 from symphony_fl.data.examples import NO_ANSWER, Example, Examples, load_examples
 from symphony_fl.data.labels import split_labels
 from symphony_fl.data.names import list_names
@@ -87,6 +88,12 @@ def profile_data(rows: RowsOptions, progress: Callable[[str], None]) -> DataProf
         )
         for source in rows.files or [rows.source]
     ]
+    for source in () if rows.prompt or rows.template else sources:
+        for name in set(source.find_revealing_columns()) & set(source.columns.list_used()["prompt"]):
+            raise DataError(
+                f"the column {name!r} ends with the answer, so as the prompt it would teach the model to copy; "
+                f"remove the answer from it, or name the prompt's column with --prompt, even if that is {name!r}"
+            )
     sample = [source[index] for source in sources for index in sample_indices(len(source))]
     if any(len(example.answers) != 1 for example in sample):
         return DataProfile(sources[0], sample, [])
