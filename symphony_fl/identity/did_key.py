@@ -6,10 +6,10 @@ prefix 0xed01 and the 32 bytes of the public key. The name is the key, so no aut
 
 from __future__ import annotations
 
+import base58
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, PublicFormat
 
-_ALPHABET = "123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz"
 _ED25519_PREFIX = b"\xed\x01"
 _DID_PREFIX = "did:key:z"
 KEY_BYTES = 32
@@ -44,13 +44,8 @@ def did_from_public_key(public_key: bytes) -> str:
 
 
 def multibase(data: bytes) -> str:
-    """Encode data as "z" plus base58btc. It must not start with a zero byte, which no multicodec prefix does."""
-    value = int.from_bytes(data, "big")
-    digits: list[str] = []
-    while value:
-        value, remainder = divmod(value, 58)
-        digits.append(_ALPHABET[remainder])
-    return "z" + "".join(reversed(digits))
+    """Encode data as "z" plus base58btc."""
+    return "z" + base58.b58encode(data).decode()
 
 
 def public_key_from_did(did: str) -> bytes:
@@ -63,15 +58,12 @@ def public_key_from_did(did: str) -> bytes:
     """
     if not did.startswith(_DID_PREFIX) or len(did) > len(_DID_PREFIX) + 64:
         raise IdentityError(f"not an Ed25519 did:key: {did[:80]!r}")
-    integer = 0
-    for character in did[len(_DID_PREFIX) :]:
-        digit = _ALPHABET.find(character)
-        if digit < 0:
-            raise IdentityError(f"not base58btc: {did[:80]!r}")
-        integer = integer * 58 + digit
-    raw = integer.to_bytes(64, "big").lstrip(b"\0")
+    try:
+        raw = base58.b58decode(did.removeprefix(_DID_PREFIX))
+    except ValueError:
+        raise IdentityError(f"not base58btc: {did[:80]!r}") from None
     if len(raw) != KEY_BYTES + 2 or not raw.startswith(_ED25519_PREFIX):
         raise IdentityError(f"not an Ed25519 did:key: {did[:80]!r}")
-    if did_from_public_key(raw[2:]) != did:  # a leading '1' would be a second spelling of the same key
+    if did_from_public_key(raw[2:]) != did:  # the decoder ignores trailing whitespace
         raise IdentityError(f"not in canonical form: {did[:80]!r}")
     return raw[2:]
