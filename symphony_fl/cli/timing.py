@@ -6,6 +6,8 @@ import math
 from collections.abc import Sequence
 from pathlib import Path
 
+from tabulate import tabulate
+
 from symphony_fl.cli.arguments import write_result
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError, load_recipe
@@ -94,10 +96,7 @@ def timing_table(rows: Sequence[Row], accuracy: float) -> str:
                 _format_number(row["accuracy_after"], ".3f", "-"),
             )
         )
-    widths = [max(len(line[column]) for line in lines) for column in range(len(head))]
-    return "\n".join(
-        "  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)) for line in lines
-    )
+    return tabulate(lines, tablefmt="plain", disable_numparse=True)
 
 
 def _read_run(folder: Path) -> tuple[Recipe, History]:

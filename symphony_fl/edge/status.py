@@ -6,6 +6,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from textwrap import indent
 from typing import Any
 
 from symphony_fl.edge.device import health
@@ -157,8 +158,7 @@ def device_lines(word: dict[str, Any]) -> str:
         rows += [(name.replace("_", " "), value) for name, value in control.items()]
     if progress := word.get("autonomous"):
         rows += _describe_autonomy(progress)
-    width = max(len(name) for name, _ in rows)
-    return "\n".join(f"  {name:<{width}}  {_format_value(value)}" for name, value in rows)
+    return align_columns([(name, _format_value(value)) for name, value in rows])
 
 
 def _describe_autonomy(progress: dict[str, Any]) -> list[tuple[str, str]]:
@@ -221,11 +221,9 @@ def run_table(agents: Sequence[AgentStatus], now: float) -> str:
 
 def align_columns(lines: Sequence[Sequence[str]]) -> str:
     """Format rows of cells as an indented table."""
-    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-    return "\n".join(
-        "  " + "  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip()
-        for line in lines
-    )
+    from tabulate import tabulate
+
+    return indent(tabulate(lines, tablefmt="plain", disable_numparse=True), "  ")
 
 
 def _apply_event(agent: AgentStatus, event: dict[str, Any]) -> None:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from itertools import compress
 from pathlib import Path
 from statistics import mean
+from textwrap import indent
 from typing import Any
 
 from symphony_fl.errors import printable
@@ -56,15 +57,13 @@ class Table:
 
     def text(self) -> str:
         """Render for a terminal: aligned columns, indented by two spaces, without title and note."""
+        from tabulate import tabulate
+
         rows = (self.head, *self.rows) if any(self.head) else self.rows
         lines = [
             [printable(cell, len(cell)) for cell in line] for line in rows
         ]  # a cell may hold a stranger's text
-        widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
-        return "\n" + "\n".join(
-            "  " + "  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip()
-            for line in lines
-        )
+        return "\n" + indent(tabulate(lines, tablefmt="plain", disable_numparse=True), "  ")
 
     def markdown(self) -> str:
         """Render the title, table and note as GitHub Markdown."""
