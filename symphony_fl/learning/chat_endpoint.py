@@ -1,4 +1,7 @@
-"""A client of an OpenAI-compatible `chat/completions` endpoint, with a bound on each call's time and size."""
+"""A client of an OpenAI-compatible `chat/completions` endpoint, with a bound on each call's time and size.
+
+The `openai` library sends and retries. It takes 0.7 CPU-seconds to import, so the first call loads it.
+"""
 
 from __future__ import annotations
 
@@ -7,23 +10,25 @@ import json
 import logging
 import os
 import re
-import time
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from email.utils import parsedate_to_datetime
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
-import httpx
+import httpx2
 
 from symphony_fl.environment import LOOPBACK_HOSTS
 from symphony_fl.errors import printable
 
+if TYPE_CHECKING:
+    from openai import AsyncOpenAI
+
 MAX_RESPONSE_BYTES = 1 << 16
 TIMEOUT = 30.0  # seconds for a whole call
-MAX_RETRIES = 3  # after HTTP 429 or 503
+MAX_RETRIES = 3  # after a rate limit, a server error or a failed connection
 MAX_ERROR_CHARS = 300
 REASONING_TOKENS = 4096
+_SENT_HEADERS = {"host", "accept", "content-type", "content-length", "user-agent"}
 _REJECTIONS = {  # a setting -> a pattern of the error with which an endpoint rejects it
     "max_tokens": "max_completion_tokens",
     "temperature": "temperature",
@@ -54,16 +59,16 @@ class ChatEndpoint:
     def __init__(self, address: str, key_variable: str) -> None:
         base, _, self._model = address.partition("#")
         try:
-            url = httpx.URL(base)
-        except httpx.InvalidURL:
-            url = httpx.URL()
+            url = httpx2.URL(base)
+        except httpx2.InvalidURL:
+            url = httpx2.URL()
         if url.userinfo:
             raise EndpointError(f"the URL must not hold credentials; set {key_variable}")
         if not url.host or not self._model or not 0 < (url.port or 80) < 1 << 16:
             raise EndpointError("an endpoint must be given as URL#MODEL, such as https://HOST/v1#NAME")
-        self._url = url.copy_with(path=f"{url.path.rstrip('/')}/chat/completions")
+        self._url = str(url.copy_with(path=f"{url.path.rstrip('/')}/chat/completions"))
         self._is_loopback = url.host in LOOPBACK_HOSTS
-        self._headers = {"Accept-Encoding": "identity"}  # the size limit must hold before decompression
+        self._headers = {"Accept-Encoding": "identity"}  # see `_limit_body`
         if key := os.environ.get(key_variable, "").strip():
             if not (key.isascii() and key.isprintable()):
                 raise EndpointError(f"{key_variable}: must be printable ASCII")
@@ -81,20 +86,48 @@ class ChatEndpoint:
         Within `timeout` seconds, it waits out rate limits, replaces or drops the settings that a reasoning model
         rejects, and adds `REASONING_TOKENS` to a limit that reasoning used up. Later calls keep these changes.
         """
+        import openai
+
         try:
             # Only asyncio can bound the whole call, and the caller's thread may already run an event loop.
             with ThreadPoolExecutor(1) as pool:
-                call = asyncio.wait_for(self._complete(request, time.monotonic() + timeout), timeout)
-                return pool.submit(asyncio.run, call).result()
-        except (httpx.HTTPError, TimeoutError) as error:
-            raise EndpointError(f"the endpoint did not answer ({type(error).__name__})") from None
+                return pool.submit(asyncio.run, self._call(request, timeout)).result()
+        except openai.APIStatusError as error:
+            problem = f"the endpoint returned HTTP {error.status_code}"
+            text = error.response.text
+            detail = printable(text.replace(self._key, "***") if self._key else text, MAX_ERROR_CHARS)
+            raise EndpointError(f"{problem}: {detail}" if detail else problem) from None
+        except openai.APIConnectionError as error:
+            raise EndpointError(f"the endpoint did not answer ({type(error.__cause__).__name__})") from None
+        except TimeoutError:
+            raise EndpointError("the endpoint did not answer (TimeoutError)") from None
 
-    async def _complete(self, request: Mapping[str, Any], deadline: float) -> str:
+    async def _call(self, request: Mapping[str, Any], timeout: float) -> str:
+        """Return the reply's text through a client that lasts for this call and at most `timeout` seconds."""
+        from openai import AsyncOpenAI
+        from openai.lib import rate_limit_retry_budget
+
+        http_client = httpx2.AsyncClient(
+            trust_env=not self._is_loopback,
+            event_hooks={"request": [self._replace_headers], "response": [_limit_body]},
+        )
+        client = AsyncOpenAI(
+            base_url=self._url,
+            api_key="unused",  # the library requires one; `_replace_headers` sends the real one, if any
+            timeout=None,
+            max_retries=MAX_RETRIES,
+            http_client=http_client,
+        )
+        with rate_limit_retry_budget(timeout):
+            async with client, asyncio.timeout(timeout):
+                return await self._complete(client, request)
+
+    async def _complete(self, client: AsyncOpenAI, request: Mapping[str, Any]) -> str:
         """Return the reply's text, after asking again with more tokens if reasoning cut it off."""
         for extra in sorted({self._extra_tokens, REASONING_TOKENS}):
             self._extra_tokens = extra
             limit = {"max_tokens": request["max_tokens"] + extra} if "max_tokens" in request else {}
-            text, is_cut, has_reasoned = _read_completion(await self._send({**request, **limit}, deadline))
+            text, is_cut, has_reasoned = _read_completion(await self._send(client, {**request, **limit}))
             if not (is_cut and has_reasoned and limit):
                 break
         if is_cut:
@@ -106,53 +139,61 @@ class ChatEndpoint:
             self._has_warned = True
         return text
 
-    async def _send(self, request: Mapping[str, Any], deadline: float) -> bytes:
-        """Return the body of a successful response. `deadline` is a `time.monotonic` value that no wait may pass."""
-        retries = 0
+    async def _send(self, client: AsyncOpenAI, request: Mapping[str, Any]) -> bytes:
+        """Return the body of a successful response, after leaving out the settings that the endpoint rejects."""
+        from openai import BadRequestError, UnprocessableEntityError
+
         while True:
             body = {name: value for name, value in request.items() if name not in self._rejected}
             if "max_tokens" in request.keys() - body.keys():
                 body["max_completion_tokens"] = request["max_tokens"]
-            response, data = await self._post({"model": self._model, **body})
-            if (status := response.status_code) == 200:
-                return data
-            text = data.decode(errors="replace")
-            rejected = {name for name, sign in _REJECTIONS.items() if name in body and re.search(sign, text)}
-            if status in (400, 422) and rejected:
+            try:
+                return await client.post(self._url, body={"model": self._model, **body}, cast_to=bytes)
+            except (BadRequestError, UnprocessableEntityError) as error:
+                text = error.response.text
+                rejected = {
+                    name for name, sign in _REJECTIONS.items() if name in body and re.search(sign, text)
+                }
+                if not rejected:
+                    raise
                 self._rejected |= rejected
-                continue
-            problem = f"the endpoint returned HTTP {status}"
-            if status in (429, 503) and retries < MAX_RETRIES:
-                seconds = _read_delay(response.headers.get("Retry-After", ""), default=2.0**retries)
-                if seconds < deadline - time.monotonic():
-                    retries += 1
-                    await asyncio.sleep(seconds)
-                    continue
-                problem += f", and a wait of {seconds:.0f} s exceeds the time limit"
-            detail = printable(text.replace(self._key, "***") if self._key else text, MAX_ERROR_CHARS)
-            raise EndpointError(f"{problem}: {detail}" if detail else problem)
 
-    async def _post(self, body: Mapping[str, Any]) -> tuple[httpx.Response, bytes]:
-        """POST JSON, and return the response with its raw body.
+    async def _replace_headers(self, request: httpx2.Request) -> None:
+        """Drop the headers that the library takes from `OPENAI_*` variables, which are meant for another host."""
+        for name in request.headers.keys() - _SENT_HEADERS:
+            del request.headers[name]
+        request.headers.update(self._headers)
 
-        Above `MAX_RESPONSE_BYTES`, an error's body is cut, and a successful response raises EndpointError.
-        """
-        async with (
-            httpx.AsyncClient(timeout=None, trust_env=not self._is_loopback) as client,
-            client.stream("POST", self._url, json=body, headers=self._headers) as response,
-        ):
-            data = b""
-            async for chunk in response.aiter_raw():
-                data += chunk
-                if len(data) > MAX_RESPONSE_BYTES:
-                    if response.status_code != 200:
-                        break
-                    raise EndpointError(f"the endpoint's response exceeds {MAX_RESPONSE_BYTES} bytes")
-            return response, data
+
+class _LimitedStream(httpx2.AsyncByteStream):
+    """A response's body, which ends with the chunk that exceeds `MAX_RESPONSE_BYTES`."""
+
+    def __init__(self, stream: httpx2.AsyncByteStream) -> None:
+        self._stream = stream
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        size = 0
+        async for chunk in self._stream:
+            yield chunk
+            size += len(chunk)
+            if size > MAX_RESPONSE_BYTES:
+                break
+
+    async def aclose(self) -> None:
+        await self._stream.aclose()
+
+
+async def _limit_body(response: httpx2.Response) -> None:
+    """Bound a response before the library reads it. It is never decompressed, which would defeat the bound."""
+    response.stream = _LimitedStream(cast(httpx2.AsyncByteStream, response.stream))
+    response.headers.pop("Content-Encoding", None)
+    response.encoding = "utf-8"
 
 
 def _read_completion(data: bytes) -> tuple[str, bool, bool]:
     """Return a response's text, whether the token limit cut it off, and whether the model seems to have reasoned."""
+    if len(data) > MAX_RESPONSE_BYTES:
+        raise EndpointError(f"the endpoint's response exceeds {MAX_RESPONSE_BYTES} bytes")
     with suppress(ValueError, LookupError, TypeError, AttributeError, RecursionError):
         response = json.loads(data)
         choice = response["choices"][0]
@@ -168,12 +209,3 @@ def _read_completion(data: bytes) -> tuple[str, bool, bool]:
             )
             return text, is_cut, any(signs) or not text.strip() or "think>" in text
     raise EndpointError("the endpoint's response is not a chat completion")
-
-
-def _read_delay(header: str, default: float) -> float:
-    """Return the seconds that a `Retry-After` header gives as a number or a date, or else `default`."""
-    with suppress(ValueError):
-        return max(0.0, float(header))
-    with suppress(ValueError, OverflowError):
-        return max(0.0, parsedate_to_datetime(header).timestamp() - time.time())
-    return default

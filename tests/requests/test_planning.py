@@ -114,7 +114,7 @@ def test_the_call_names_the_model_schema_and_key(endpoint: Endpoint, monkeypatch
 @pytest.mark.parametrize(
     ("status", "reply", "reason"),
     [
-        (500, plan(STEPS), "HTTP 500"),
+        (404, plan(STEPS), "HTTP 404"),
         (307, plan(STEPS), "HTTP 307"),
         (200, b"<html>", "not a chat completion"),
         (200, b"[" * 50_000, "not a chat completion"),
