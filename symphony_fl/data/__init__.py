@@ -1,7 +1,7 @@
 """Reading and partitioning datasets. Nothing here imports torch.
 
 tables.py       `read_table`: rows of a file, a folder or a hub dataset; `stream_table`: the same in bounded memory
-formats.py      one reader per file format; text_files.py: compression and encodings; sheets.py: CSV, TSV and XLSX
+formats.py      one reader per file format; text_files.py: compression and decoding; sheets.py: CSV, TSV and XLSX
 workbook_cells.py  a workbook's cells as text, with their original values
 writers.py      `write_table`: rows to a file
 examples.py     `load_examples`: rows as prompts and answers

@@ -18,14 +18,7 @@ from typing import IO, Any
 from symphony_fl.data.errors import DataError, RowError
 from symphony_fl.data.names import list_names
 from symphony_fl.data.sheets import Records, read_delimited, read_workbook
-from symphony_fl.data.text_files import (
-    MAX_LINE,
-    check_size,
-    detect_encoding,
-    open_binary,
-    open_text,
-    read_lines,
-)
+from symphony_fl.data.text_files import MAX_LINE, check_size, open_binary, open_text, read_lines
 from symphony_fl.data.values import is_conversation
 
 FORMATS = {
@@ -49,7 +42,6 @@ RowTest = Callable[[Mapping[str, Any]], bool]
 
 _CHUNK = 2**20
 _NON_SPACE = re.compile(r"\S")
-_JSON_START = re.compile(rb'(\xef\xbb\xbf)?\s*(\[\s*)?\{\s*"')
 _JSON_ADVICE = "check for comments, code fences, trailing commas or a truncated file"
 _PARSER_ERRORS = (
     *(OSError, EOFError, ValueError, KeyError, SyntaxError, RecursionError, NotImplementedError),
@@ -60,18 +52,6 @@ _PARSER_ERRORS = (
 def get_format(file: Path) -> str | None:
     """Return the format that a file's name stands for, if any."""
     return FORMATS.get(Path(file.name.lower().removesuffix(".gz")).suffix)
-
-
-def detect_format(file: Path) -> str | None:
-    """Return a file's format by its suffix, or None. A TSV or unknown file that starts like JSON is JSONL."""
-    kind = get_format(file)
-    if kind not in (None, "TSV"):
-        return kind
-    try:
-        with open_binary(file) as stream:
-            return "JSONL" if _JSON_START.match(stream.read(4096)) else kind
-    except _PARSER_ERRORS as error:
-        raise DataError(f"{file}: not readable: {error}") from None
 
 
 def read_records(
@@ -88,7 +68,7 @@ def read_records(
     Guesses about the file are appended to `notes`. `split` selects a JSON key or a workbook's sheet, and `keep_empty`
     also yields a sheet's empty rows. Raises `DataError` if the file as a whole is unreadable.
     """
-    kind = detect_format(file)
+    kind = get_format(file) if file.suffix else "JSONL"  # as from a pipe
     if kind is None:
         raise DataError(f"{file}: unsupported file type; save it as one of {', '.join(FORMATS)}")
     if sheet and kind != "XLSX":
@@ -102,7 +82,7 @@ def read_records(
         elif kind in ("CSV", "TSV"):
             yield from read_delimited(file, "," if kind == "CSV" else "\t", notes, keep_empty)
         else:
-            yield from _read_json(file, kind == "JSONL", split, notes, is_row)
+            yield from _read_json(file, kind == "JSONL", split, is_row)
     except DataError:
         raise
     except json.JSONDecodeError as error:
@@ -112,10 +92,9 @@ def read_records(
         raise DataError(f"{file}: not readable as {kind}: {error}") from None
 
 
-def _read_json(file: Path, lines: bool, split: str, notes: list[str], is_row: RowTest | None) -> Records:
+def _read_json(file: Path, lines: bool, split: str, is_row: RowTest | None) -> Records:
     """Read a JSON document or JSON Lines. The content decides, since the two suffixes are often swapped."""
-    encoding = detect_encoding(file, notes)
-    with open_text(file, encoding) as stream:
+    with open_text(file) as stream:
         text = stream.read(_CHUNK)
         first, _, rest = text.lstrip().partition("\n")
         if first.rstrip() in ("[", "{") or re.match(r"\[\s*\{", first):
@@ -128,7 +107,7 @@ def _read_json(file: Path, lines: bool, split: str, notes: list[str], is_row: Ro
         if not lines:
             text += stream.read(MAX_JSON + 1 - len(text))
     if lines:
-        for line_number, line in enumerate(read_lines(file, encoding), start=1):
+        for line_number, line in enumerate(read_lines(file), start=1):
             if line.strip():
                 try:
                     yield line_number, json.loads(line)
@@ -160,6 +139,7 @@ class _ArrayReader:
         self._stream = stream
         self._text = text
         self._position = text.index("[") + 1
+        self._size = len(text)
         self._line = 1  # at the start of the window
         self._decoder = json.JSONDecoder()
 
@@ -206,6 +186,8 @@ class _ArrayReader:
     def _extend(self) -> bool:
         """Drop the window's consumed text and read at least as much as remains. Return False at the end of the file."""
         more = self._stream.read(max(_CHUNK, len(self._text) - self._position))
+        self._size += len(more)
+        check_size(self._size, self._file)
         if more:
             self._line += self._text.count("\n", 0, self._position)
             self._text = self._text[self._position :] + more

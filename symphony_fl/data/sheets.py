@@ -15,7 +15,7 @@ from typing import Any
 from symphony_fl.data.columns import KNOWN_NAMES, PROMPT_NAMES
 from symphony_fl.data.errors import DataError, RowError
 from symphony_fl.data.names import list_names, normalize_name
-from symphony_fl.data.text_files import MAX_LINE, check_size, detect_encoding, open_binary, read_lines
+from symphony_fl.data.text_files import MAX_LINE, check_size, open_binary, read_lines
 from symphony_fl.data.workbook_cells import TypedCell, read_cells
 
 Records = Iterator[tuple[int, Any]]
@@ -32,29 +32,26 @@ def read_delimited(file: Path, delimiter: str, notes: list[str], keep_empty: boo
 
     `keep_empty` also yields rows of empty cells, except trailing ones. Guesses about the file are appended to `notes`.
     """
-    encoding = detect_encoding(file, notes)
-    delimiter = detect_delimiter(file, encoding, delimiter)
-    quoted = delimiter != "\t" or not has_stray_quotes(file, encoding)
+    delimiter = detect_delimiter(file, delimiter)
+    quoted = delimiter != "\t" or not has_stray_quotes(file)
     if not quoted:
         notes.append(f"{file.name}: quotation marks do not enclose whole cells and were read as text")
-    yield from _name_cells(
-        _split_lines(file, encoding, delimiter, quoted), file, notes, keep_empty, delimiter
-    )
+    yield from _name_cells(_split_lines(file, delimiter, quoted), file, notes, keep_empty, delimiter)
 
 
-def has_stray_quotes(file: Path, encoding: str) -> bool:
+def has_stray_quotes(file: Path) -> bool:
     """Return whether a TSV file's quotation marks are text. Spreadsheets quote cells; most corpora do not."""
     try:
-        deque(csv.reader(read_lines(file, encoding), delimiter="\t", strict=True), maxlen=0)
+        deque(csv.reader(read_lines(file), delimiter="\t", strict=True), maxlen=0)
     except csv.Error:
         return True
     return False
 
 
-def detect_delimiter(file: Path, encoding: str, delimiter: str) -> str:
+def detect_delimiter(file: Path, delimiter: str) -> str:
     """Return the delimiter that a file declares or that fits it best; `delimiter` wins a tie."""
     csv.field_size_limit(max(csv.field_size_limit(), MAX_LINE))
-    with closing(read_lines(file, encoding)) as lines:
+    with closing(read_lines(file)) as lines:
         sample = list(islice(lines, _SAMPLE))
     if sample and (declared := _DELIMITER_LINE.fullmatch(sample[0])):
         delimiter = declared[1]
@@ -75,7 +72,7 @@ def _count_known_names(cells: list[str]) -> int:
     return len(KNOWN_NAMES.intersection(map(normalize_name, cells)))
 
 
-def _split_lines(file: Path, encoding: str, delimiter: str, quoted: bool) -> Iterator[_Cells]:
+def _split_lines(file: Path, delimiter: str, quoted: bool) -> Iterator[_Cells]:
     """Yield each row's cells, or a `RowError` for an unbalanced quote. Raises `DataError` if that spans lines.
 
     Unless `quoted`, quotation marks are ordinary text.
@@ -84,7 +81,7 @@ def _split_lines(file: Path, encoding: str, delimiter: str, quoted: bool) -> Ite
 
     def feed() -> Iterator[str]:
         """Yield the file's lines, recording each in `pending` so that a malformed row can be parsed again."""
-        for line in read_lines(file, encoding):
+        for line in read_lines(file):
             pending.append(line)
             yield line
 

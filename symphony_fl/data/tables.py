@@ -15,7 +15,6 @@ from symphony_fl.data.errors import DataError, RowError
 from symphony_fl.data.formats import (
     BATCH_ROWS,
     RowTest,
-    detect_format,
     get_format,
     read_batches,
     read_records,
@@ -217,7 +216,7 @@ def stream_table(
     def open_file(file: Path, sheet: str, relative: str = "") -> Part:
         """Return a file's lazily read rows as a part. `relative` is its path within a folder source, if any."""
         records = read_records(file, notes, split=split, sheet=sheet, is_row=is_row, keep_empty=keep_empty)
-        return Part(records, relative, detect_format(file) in ("CSV", "TSV", "XLSX"), file)
+        return Part(records, relative, get_format(file) in ("CSV", "TSV", "XLSX"), file)
 
     path = Path(os.path.expanduser(name))
     if os.path.isfile(path):

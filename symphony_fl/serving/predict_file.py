@@ -16,11 +16,11 @@ from typing import Any, NamedTuple
 from symphony_fl import __version__
 from symphony_fl.data.columns import PROMPT_NAMES
 from symphony_fl.data.errors import DataError, RowError
-from symphony_fl.data.formats import detect_format
+from symphony_fl.data.formats import get_format
 from symphony_fl.data.names import normalize_name
 from symphony_fl.data.sheets import detect_delimiter
 from symphony_fl.data.tables import MAX_COLUMNS, MAX_ROWS, stream_table
-from symphony_fl.data.text_files import detect_encoding, read_lines
+from symphony_fl.data.text_files import read_lines
 from symphony_fl.data.writers import MAX_SHEET_CELL, check_sheet_row, format_cell, merge_types, write_table
 from symphony_fl.requests.aggregation import describe_replaced
 from symphony_fl.serving.exported import runs_queries
@@ -267,9 +267,9 @@ def _digest(value: object) -> str:
 def _find_delimiter(source: str, split: str, config: str) -> str:
     """Return the delimiter of the source's first file if that is CSV, or else a comma."""
     file = next(stream_table(source, [], split=split, config=config)).file if Path(source).exists() else None
-    if file is None or detect_format(file) != "CSV":
+    if file is None or get_format(file) != "CSV":
         return ","
-    return detect_delimiter(file, detect_encoding(file, []), ",")
+    return detect_delimiter(file, ",")
 
 
 def _read_rows(
@@ -281,7 +281,7 @@ def _read_rows(
     """
     text_column = next(iter(expected), "text")
     if not config and _is_list_of_lines(Path(source), expected):
-        lines = read_lines(Path(source), detect_encoding(Path(source), notes))
+        lines = read_lines(Path(source))
         notes.append(f"{Path(source).name}: each line is one input")
         for index, line in enumerate(lines, 1):
             if line.strip():
@@ -300,9 +300,7 @@ def _is_list_of_lines(file: Path, expected: Sequence[str]) -> bool:
     """Return whether a `.txt` file holds one input per line: its first line names no `expected` or usual column."""
     if not (file.is_file() and file.name.lower().removesuffix(".gz").endswith(".txt")) or len(expected) > 1:
         return False
-    if detect_format(file) != "TSV":
-        return False
-    with closing(read_lines(file, detect_encoding(file, []))) as lines:
+    with closing(read_lines(file)) as lines:
         first = next(filter(str.strip, lines), "")
     cells = {normalize_name(cell.strip('"\n')) for cell in first.split("\t")}
     return not cells & {*PROMPT_NAMES, *map(normalize_name, expected)}

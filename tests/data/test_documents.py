@@ -23,7 +23,7 @@ def read_texts(source, **options):
     return {name: one.paragraphs for name, one in read_documents(str(source), **options).documents.items()}
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize(
     ("name", "content"),
     [
@@ -59,6 +59,8 @@ def test_pdfs_are_read_and_unusable_files_are_reported(tmp_path):
         "cut.pdf": b"%PDF-1.4",
         "empty.md": b"",
         "a.docx": b"x",
+        "windows.txt": FIRST.encode("cp1252"),
+        "windows.html": f'<meta charset="utf-8">{FIRST}'.encode("cp1252"),
         "bin.txt": bytes(range(99)),
     }.items():
         (tmp_path / name).write_bytes(content)
@@ -74,6 +76,8 @@ def test_pdfs_are_read_and_unusable_files_are_reported(tmp_path):
         "empty.md: no text",
         "a.docx: unsupported file type",
         "bin.txt: binary data",
+        "windows.txt: binary data, or text that is not UTF-8",
+        "windows.html: binary data, or text that is not UTF-8",
         "loop: a linked",
         "pipe.txt: not a regular file",
     ):

@@ -33,7 +33,7 @@ FILES = {
     "unicode.txt": SEMICOLONS.replace(";", "\t").encode("utf-16"),
     "no_bom.csv": CSV.encode("utf-16-le"),
     "bom.csv": CSV.encode("utf-8-sig"),
-    "windows.csv": CSV.replace("\n", "\r\n").encode("cp1252"),
+    "windows.csv": CSV.replace("\n", "\r\n").encode(),
     "title.csv": "Tickets\nExported,Monday\n,\n" + CSV + "\n,\n",
     "padded.csv": CSV.replace('",', '" , ').replace("Say ", "Say\xa0"),
     "trailing.csv": CSV.replace("label", "label,").replace("007", "007,,"),
@@ -41,7 +41,8 @@ FILES = {
     "rows.jsonl": JSONL,
     "rows.jsonl.gz": gzip.compress(JSONL.encode()),
     "lines.json": JSONL,
-    "lines.txt": JSONL,
+    "powershell.jsonl": JSONL.encode("utf-16"),
+    "bom.json": json.dumps(ROWS).encode("utf-8-sig"),
     "no_suffix": json.dumps(ROWS, indent=1),
     "list.json": json.dumps(ROWS),
     "list.jsonl": json.dumps(ROWS, indent=1),
@@ -69,21 +70,30 @@ def test_every_layout_gives_the_same_rows(name: str, tmp_path: Path) -> None:
     ("encoding", "text"),
     [
         ("cp1252", "Größe stimmt nicht"),
-        ("cp1251", "Моя посылка до сих пор не пришла и я хочу вернуть деньги"),
         ("cp932", "荷物がまだ届いていません。返金をお願いします。"),
-        ("gb18030", "我的包裹还没有到，我想要退款，请问什么时候可以处理"),
     ],
 )
-def test_a_guessed_encoding_is_reported(encoding: str, text: str, tmp_path: Path) -> None:
-    table = read_table(write(tmp_path / "a.csv", f"text,label\n{text},a\n".encode(encoding)))
-    assert table[0]["text"] == text and encoding in table.notes[0]
+@pytest.mark.parametrize(
+    ("name", "head", "row"),
+    [
+        ("a.csv", "text,label\n", "%s,a\n"),
+        ("a.csv.gz", "\ufefftext,label\n", "%s,a\n"),
+        ("a.jsonl", "\n", '{"text": "%s"}\n'),
+        ("a.json", "[\n", '{"text": "%s"},\n'),
+    ],
+)
+@pytest.mark.parametrize("rows_above", [0, 2_000])
+def test_a_code_page_is_rejected_with_its_line(encoding, text, name, head, row, rows_above, tmp_path) -> None:
+    content = (head + row % ("é" * 600) * rows_above).encode() + (row % text).encode(encoding)
+    file = write(tmp_path / name, gzip.compress(content, 1) if name.endswith(".gz") else content)
+    with pytest.raises(DataError, match=f"{name}, line {rows_above + 2}: .*save the file as UTF-8"):
+        read_table(file)
 
 
 @pytest.mark.parametrize(
     ("name", "content", "kept", "skipped"),
     [
         ("a.csv", 'text,label\na,1\n\nb,c,2\n"d" e,3\ntext,label\nf,4\n', [2, 7], [4, 5, 6]),
-        ("a.csv", "text,label\néé,1\n".encode() + b"\xff,2\n", [2], [3]),
         ("a.csv", 'prompt\na; b\n"c, d"\ne; f\n', [2, 3, 4], []),
         ("a.csv", "text,kind,next\na,question,answer\n", [2], []),
         ("a.csv", "Umfrage\n\nFrage;Antwort\na, b;c\nd;e\n", [4, 5], []),
@@ -130,6 +140,15 @@ def test_size_limits(tmp_path: Path) -> None:
         read_table(tmp_path / "sparse.csv")
     with pytest.raises(DataError, match="line 1: longer than"):
         read_table(write(tmp_path / "a.jsonl.gz", gzip.compress(b"a" * (MAX_LINE + 1), 1)))
+
+
+@pytest.mark.parametrize(
+    ("name", "start"), [("a.csv.gz", b"text"), ("a.jsonl.gz", b"{}"), ("a.json.gz", b"[")]
+)
+def test_the_size_limit_applies_after_decompression(name, start, tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("symphony_fl.data.text_files.MAX_BYTES", 2**20)
+    with pytest.raises(DataError, match="larger than the limit"):
+        read_table(write(tmp_path / name, gzip.compress(start + (b" " * 4095 + b"\n") * 600)))
 
 
 @given(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import re
 import unicodedata
@@ -9,7 +10,7 @@ import warnings
 from pathlib import Path
 
 from symphony_fl.data.errors import DataError
-from symphony_fl.data.text_files import detect_encoding, open_binary, open_text
+from symphony_fl.data.text_files import open_binary
 
 DOCUMENT_FORMATS = {
     **dict.fromkeys((".txt", ".text"), "text"),
@@ -38,7 +39,7 @@ def get_document_format(file: Path) -> str | None:
 
 
 def read_paragraphs(file: Path, notes: list[str]) -> list[str]:
-    """Return a document's paragraphs, and append guesses and omissions to `notes`.
+    """Return a document's paragraphs, and append omissions to `notes`.
 
     Raises
     ------
@@ -54,7 +55,7 @@ def read_paragraphs(file: Path, notes: list[str]) -> list[str]:
             raise DataError("not a regular file")
         if file.stat().st_size > limit:
             raise DataError(f"larger than the limit of {limit // 2**20} MiB; split it")
-        text = _read_pdf(file, notes) if kind == "PDF" else _read_text(file, kind, notes)
+        text = _read_pdf(file, notes) if kind == "PDF" else _read_text(file, kind)
         if kind == "Markdown":
             from markdown_it import MarkdownIt
 
@@ -77,10 +78,10 @@ def split_paragraphs(text: str) -> list[str]:
     return [paragraph for part in _PARAGRAPH_BREAK.split(text) if (paragraph := " ".join(part.split()))]
 
 
-def _read_text(file: Path, kind: str, notes: list[str]) -> str:
-    """Decode a text file and remove invisible characters, appending guesses and replaced bytes to `notes`.
+def _read_text(file: Path, kind: str) -> str:
+    """Decode a text file and remove invisible characters.
 
-    Raises `DataError` if the content is binary or of another format than `kind`.
+    Raises `DataError` if the content is binary, in an undeclared code page or of another format than `kind`.
     """
     with open_binary(file) as binary:
         content = binary.read(MAX_TEXT_BYTES + 1)
@@ -88,23 +89,25 @@ def _read_text(file: Path, kind: str, notes: list[str]) -> str:
         (b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"%PDF-", b"{\\rtf")
     ):
         raise DataError(f"not {kind}, despite its name; save it as plain text")
-    guesses: list[str] = []
-    encoding = detect_encoding(file, guesses)
-    if guesses and kind == "HTML":
-        from bs4.dammit import EncodingDetector
-
-        declared = EncodingDetector.find_declared_encoding(content, is_html=True)
-        if declared and not declared.startswith(("utf", "us-ascii")):
-            encoding = "cp1252" if declared == "iso-8859-1" else declared  # as browsers do
-            guesses = []
-    with open_text(file, encoding) as stream:
-        text, invalid = re.subn("[\ud800-\udfff]", "\ufffd", stream.read())
+    try:
+        text = content.decode(json.detect_encoding(content))
+    except UnicodeDecodeError:
+        if kind != "HTML" or not (declared := _find_declared_code_page(content)):
+            raise DataError("binary data, or text that is not UTF-8; save it as UTF-8") from None
+        text = content.decode(declared)
     if len(re.findall(r"[\x00-\x08]", text.rstrip("\0"))) > 1 + len(text) // 100:
         raise DataError("binary data instead of text")
-    notes += guesses
-    if invalid:
-        notes.append(f"{file.name}: replaced {invalid:,} invalid bytes; save it as UTF-8")
-    return _INVISIBLE.sub("", text)
+    return _INVISIBLE.sub("", re.sub(r"\r\n?", "\n", text))
+
+
+def _find_declared_code_page(page: bytes) -> str | None:
+    """Return the encoding that an HTML page declares, unless that is Unicode or ASCII."""
+    from bs4.dammit import EncodingDetector
+
+    declared = EncodingDetector.find_declared_encoding(page, is_html=True)
+    if not declared or declared.startswith(("utf", "us-ascii")):
+        return None
+    return "cp1252" if declared == "iso-8859-1" else declared  # as browsers do
 
 
 def _extract_html(markup: str) -> str:

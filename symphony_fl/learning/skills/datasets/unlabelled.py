@@ -14,7 +14,7 @@ from symphony_fl.data.names import normalize_name, select_names
 from symphony_fl.data.partitions import partition_rows
 from symphony_fl.data.tables import Table, read_table
 from symphony_fl.data.templates import parse_template
-from symphony_fl.data.text_files import check_size, detect_encoding, read_lines
+from symphony_fl.data.text_files import check_size, read_lines
 from symphony_fl.learning.skills.datasets.row_sets import Partition, RowSource, Stamp, read_stamp
 
 
@@ -70,7 +70,7 @@ def _read_inputs(source: RowSource) -> Table:
     if name and path.suffix.lower() == ".txt" and path.is_file():
         check_size(path.stat().st_size, path)
         table = Table(source.path)
-        lines = [line.strip() for line in read_lines(path, detect_encoding(path, table.notes))]
+        lines = [line.strip() for line in read_lines(path)]
         if normalize_name(name) not in map(normalize_name, re.split(r"[,;|\t]", "".join(lines[:1]))):
             table.extend(
                 (line_number, {name: line}) for line_number, line in enumerate(lines, start=1) if line
