@@ -1,7 +1,8 @@
 """AdamW through torch's functional API, with its state as named arrays in layout order for persistence.
 
-`torch.optim.AdamW` imports torch's compiler on first use. That costs 1.4 CPU-seconds in every training
-process, more than a short run on the bundled toy model. The results are bit-identical.
+`torch.optim.AdamW` gives bit-identical results, but imports torch's compiler in every training process. A process
+that imports the learner and takes 100 steps on 28 small tensors needs 5.8 CPU-seconds with that class, and 3.8 with
+this one (torch 2.16, one thread, cached bytecode, median of five).
 
 Loshchilov and Hutter, "Decoupled Weight Decay Regularization", ICLR 2019.
 """

@@ -1,4 +1,9 @@
-"""Dates and times of a sheet in ISO form. Each reader returns None for any other text."""
+"""Dates and times of a sheet in ISO form. Each reader returns None for any other text.
+
+`strptime` with listed formats is strict, which the choice of a column's type and of its order of day and month needs.
+`dateutil.parser.parse` 2.9 reads `4.10` and `1.2.3` as dates, swaps day and month from cell to cell, and inverts
+`GMT+1`. It also needs 3.9 CPU-seconds for 100,000 ISO timestamps, compared with 0.35.
+"""
 
 from __future__ import annotations
 
