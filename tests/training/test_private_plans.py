@@ -104,7 +104,7 @@ def test_an_environments_rows_do_not_depend_on_their_place(chat_model, tmp_path)
         (
             "rows.csv",
             "text,label\nZoé,cold\n".encode() + "René é,rash\n".encode("cp1252"),
-            "line 2.*as UTF-8",
+            "line 3.*as UTF-8",
         ),
         ("rows.tsv", b'text\tlabel\n"a"\tcold\n"b" c\trash\n', "as CSV or JSONL"),
         ("rows.jsonl", b'{"text": "a", "label": "b"}\n{"prompt": "c", "label": "d"}', "row 2 uses 'prompt'"),

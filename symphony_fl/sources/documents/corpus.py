@@ -57,7 +57,7 @@ class Corpus:
         self.skipped.setdefault(reason, []).append(name)
 
     def report(self) -> list[str]:
-        """Describe the readers' guesses and the skipped documents."""
+        """Describe the readers' notes and the skipped documents."""
         lines = list(self.notes)
         for reason, names in self.skipped.items():
             lines += [f"Skipped {printable(name, 120)}: {reason}" for name in names[:_LISTED]]
