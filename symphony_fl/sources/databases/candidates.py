@@ -20,6 +20,7 @@ from symphony_fl.learning.executors.sql_guard import Row, SqlError
 from symphony_fl.learning.skills.base import Scorer
 from symphony_fl.sources.databases.answers import OVER_LIMIT, execute_query
 from symphony_fl.sources.databases.benchmarks.text2sql import extract_query
+from symphony_fl.sources.databases.dialect import has_native_order
 from symphony_fl.sources.databases.mismatches import Question, sum_penalties
 from symphony_fl.sources.databases.names import quote_cell, quote_name
 from symphony_fl.sources.databases.repairs import list_repairs
@@ -156,6 +157,8 @@ class CandidateSearch:
     def _is_mixed(self, column: Column) -> bool:
         """Return whether a column of mostly numbers or dates has other texts than its placeholders, such as `12 kg`."""
         if column.kind == "text":
+            if self.schema.is_server and has_native_order(self.schema, column):
+                return False
             shapes = [re.sub(r"\d", "0", str(cell)) for cell in set(column.cells) if cell]
             numbers = [shape for shape in shapes if re.match(r"\W*0", shape)]
             return 2 * len(numbers) > len(shapes) and len(set(shapes)) > 1  # equal shapes sort as numbers do

@@ -36,8 +36,8 @@ class SheetColumn:
         self._placeholders = {text: text for text in find_placeholders(filled)}
         self._filled = [text for text in filled if text not in self._placeholders]
 
-    def convert(self, marks: str) -> None:
-        """Read the cells. The first of the decimal `marks` decides ambiguous numbers. Raises DataError."""
+    def convert(self, marks: str, *, is_mark_unknown: bool = False) -> None:
+        """Read the cells. The first of the `marks` is the decimal one, unless that is unknown. Raises DataError."""
         if self._has_codes():
             return
         dates = [partial(self._read_date, order) for order in ("%d/%m", "%m/%d")]
@@ -45,7 +45,7 @@ class SheetColumn:
         if readings := self._list_readings(*dates, read_time):
             self._accept_dates(readings)
         elif readings := self._list_readings(*numbers):
-            self._accept_numbers(readings)
+            self._accept_numbers(readings, is_mark_unknown)
         elif odd := self._find_outlier(*numbers, *dates):
             self.notes.append(
                 f"warning: {self._location} is read as text, because row {self.texts[odd]} holds {odd!r:.40}"
@@ -111,10 +111,12 @@ class SheetColumn:
             if text := self._find(pattern):
                 self._warn(text, f"is read as {self.cells[text]!s}{advice}")
 
-    def _accept_numbers(self, readings: list[dict[str, Cell]]) -> None:
+    def _accept_numbers(self, readings: list[dict[str, Cell]], is_mark_unknown: bool) -> None:
         self.cells = readings[0] | self._placeholders
         self.type = "REAL" if float in map(type, self.cells.values()) else "INTEGER"
         if problem := self._describe_conflict(readings[-1]):
+            if is_mark_unknown:
+                raise DataError(f"{problem}; give one number in the file two decimals, as in 7,00 or 7.00")
             self.notes.append(f"warning: {problem}, and is read as the former")
         if (text := self._find(r"\d+\.[1-9]0")) and self._find(r"\d+\.\d"):
             self._warn(

@@ -25,6 +25,7 @@ from symphony_fl.learning.executors.sql_guard import SqlError, SqlLimits
 from symphony_fl.sources.databases.postgres import NATIVE_TYPES, read_tables
 from symphony_fl.sources.databases.schema import Schema
 from symphony_fl.sources.databases.snapshots import read_manifest
+from symphony_fl.sources.databases.tables import Column
 
 _DATES = {
     "date": "%Y-%m-%d",
@@ -70,6 +71,11 @@ def _load_tables(schema: Schema) -> dict[str, Any]:
         types = {fold_name(column): kind for column, kind in types.items()}
         tables[fold_name(name)] = {"name": stored[name]["name"], "columns": columns, "types": types}
     return tables
+
+
+def has_native_order(schema: Schema, column: Column) -> bool:
+    """Return whether the server compares a column by its own type, although the snapshot holds it as text."""
+    return _load_tables(schema)[fold_name(column.table)]["types"].get(fold_name(column.name)) in NATIVE_TYPES
 
 
 def translate(schema: Schema, sql: str, limits: SqlLimits) -> str:

@@ -13,6 +13,7 @@ from zipfile import BadZipFile
 from symphony_fl.data.errors import DataError
 from symphony_fl.data.formats import get_format, read_records
 from symphony_fl.data.names import list_names
+from symphony_fl.data.sheets import detect_delimiter
 from symphony_fl.data.tables import Table, read_table
 from symphony_fl.data.workbook_cells import TypedCell
 from symphony_fl.learning.executors.sql_catalogue import quote
@@ -22,6 +23,7 @@ from symphony_fl.sources.databases.reading import Reading
 
 MAX_FILE_BYTES = 200 * 2**20
 _DECIMAL_COMMA = re.compile(r"-?[\d.]+,\d\d?\W*")
+_DECIMAL_POINT = re.compile(r"\W*[\d,]+\.\d\d?\W*")
 _TOTAL = re.compile(r"(?i)(grand )?totals?:?|sum")
 _UNIT = re.compile(r"[(\[](?!\W*\d[\W\d]*$).+[)\]]")  # unlike a negative amount, such as (3)
 _GTFS_FILES = {"routes.txt", "trips.txt"}
@@ -95,7 +97,8 @@ def copy_sheets(files: Sequence[Path], target: sqlite3.Connection, reading: Read
         if table:
             notes += table.notes
             _check_rows(table, location)
-            notes += _copy_table(table, name, location, target, reading)
+            has_semicolons = get_format(file) == "CSV" and detect_delimiter(file, ",") == ";"
+            notes += _copy_table(table, name, location, target, reading, has_semicolons)
         else:
             notes.append(f"Left out (no rows): {location}")
     return {"notes": notes}
@@ -126,7 +129,7 @@ def _check_rows(table: Table, location: str) -> None:
 
 
 def _copy_table(
-    table: Table, name: str, location: str, target: sqlite3.Connection, reading: Reading
+    table: Table, name: str, location: str, target: sqlite3.Connection, reading: Reading, has_semicolons: bool
 ) -> list[str]:
     """Create a table with typed columns, of which hidden ones stay empty. Return the notes on them."""
     texts: dict[str, dict[str, int]] = {column: {} for column in table.column_names}
@@ -134,10 +137,10 @@ def _copy_table(
     for number, row in zip(table.numbers, table, strict=True):
         for header in shown & row.keys():
             texts[header].setdefault(row[header], number)
-    has_commas = any(_DECIMAL_COMMA.fullmatch(text) for column in texts.values() for text in column)
+    marks = _find_decimal_marks([text for column in texts.values() for text in column])
     columns = [SheetColumn(location, header, texts[header]) for header in texts]
     for column in columns:
-        column.convert(",." if has_commas else ".,")
+        column.convert(marks or ".,", is_mark_unknown=has_semicolons and not marks)
     is_na_missing = any("NA" in column.texts and "NA" not in column.cells for column in columns)
     for column in columns:
         column.settle_na(is_na_missing)
@@ -164,3 +167,10 @@ def _list_sheets(files: Sequence[Path]) -> Iterator[tuple[str, Path, str]]:
             ):
                 sheets = [one.title for one in workbook.worksheets if one.sheet_state == "visible"]
         yield from ((sheet if sheets[1:] and sheet != "Sheet1" else stem, file, sheet) for sheet in sheets)
+
+
+def _find_decimal_marks(texts: Sequence[str]) -> str:
+    """Return the decimal mark and the separator of thousands, or "" if no number among the texts shows them."""
+    if any(map(_DECIMAL_COMMA.fullmatch, texts)):
+        return ",."
+    return ".," if any(map(_DECIMAL_POINT.fullmatch, texts)) else ""

@@ -186,7 +186,6 @@ def test_a_folder_of_sheets_is_a_database_that_follows_its_files(folder):
     [
         ("$1,200.50|(3)|N/A|", [1200.5, -3, None, None], False),
         ("1.200,5 €|7", [1200.5, 7], False),
-        ("1,200|7", [1200, 7], True),
         ("007|120", ["007", "120"], False),
         ("1|2|TBD", [1, 2, "TBD"], False),
         ("1|2|3|4b", ["1", "2", "3", "4b"], True),
@@ -212,9 +211,17 @@ def test_a_sheet_that_would_give_wrong_answers_is_rejected(folder, last, message
         load_schema(folder)
 
 
-def test_other_columns_decide_the_decimal_mark(folder):
-    (folder / "t.csv").write_text("x;y\n1.500;2,5\n")
-    assert run_query(load_schema(folder), "SELECT sum(x) FROM t").rows == [(1500,)]
+@pytest.mark.parametrize("text", ["1,200", "1.200"])
+def test_a_number_that_nothing_decides_is_rejected_between_semicolons(folder, text):
+    (folder / "t.csv").write_text(f"x;y\n{text};a\n7;b\n")
+    with pytest.raises(DataError, match=r"t\.csv, column 'x', row 2.* may be .*two decimals"):
+        load_schema(folder)
+
+
+@pytest.mark.parametrize("content", ['x,y\n"1,200",a\n', "x;y\n1,200;7.00\n", "x;y\n1.200;7,00\n"])
+def test_commas_between_cells_or_another_number_decide_the_decimal_mark(folder, content):
+    (folder / "t.csv").write_text(content)
+    assert run_query(load_schema(folder), "SELECT x FROM t").rows == [(1200,)]
 
 
 def test_a_query_that_reads_unix_times_itself_is_judged_on_variants(build):
