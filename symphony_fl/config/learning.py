@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from typing import ClassVar, Literal
 
-from pydantic.json_schema import SkipJsonSchema
-
 from symphony_fl import registry
 from symphony_fl.config.option import ComponentOptions, Options, option, stored_value
 from symphony_fl.config.rows import RowsOptions
@@ -290,7 +288,7 @@ class SelfPlayOptions(ComponentOptions):
     bootstrap_batch: int = option(32, "bootstrap batch size; half are proposals", low=2, high=4096)
     bootstrap_rate: float = option(0.01, "initial bootstrap learning rate; decays to 0", above=0, high=1)
     # The most that a bootstrap changed a parameter in the agents' states, instead of in the initial adapter.
-    bootstrap_change: SkipJsonSchema[float] = stored_value(0.0)
+    bootstrap_change: float = stored_value(0.0)
     group: int = option(4, "proposals per skill and difficulty drawn", low=2)
     weight: float = option(0.1, "weight of the proposer loss relative to the solver loss", low=0, high=10)
     kl: float = option(

@@ -11,7 +11,7 @@ from pydantic_core import CoreSchema, PydanticCustomError, core_schema
 
 from symphony_fl import registry
 
-_STORED: dict[str, Any] = {"stored": True}
+_STORED: dict[str, Any] = {"readOnly": True}
 
 
 def option(

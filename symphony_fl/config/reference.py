@@ -149,6 +149,7 @@ def json_schema(schema: type[Options]) -> dict[str, Any]:
     document["title"] = "Symphony-FL recipe"
     document["properties"] = {
         "extends": {"type": "string", "description": "name or file of the recipe to inherit from"},
+        "version": {"type": "integer", "description": "format of a saved recipe", "readOnly": True},
         **document["properties"],
     }
     return document

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Literal
 
-from pydantic.json_schema import SkipJsonSchema
-
 from symphony_fl.config.option import Options, option, stored_value
 
 PROPOSER_INPUTS = {"unlabelled": ("votes",), "writer": ("queries", "requests")}
@@ -125,7 +123,7 @@ class RowsOptions(Options):
         "endpoint as URL#MODEL, which receives their names and values; empty: templates",
     )
     # The format of a database's prompts, which an adapter keeps; see `sources/databases/linking.py`.
-    linking: SkipJsonSchema[Literal["words", "auto", "full"]] = stored_value("full")
+    linking: Literal["words", "auto", "full"] = stored_value("full")
     grammar: Literal["templates", "business"] = option(
         "business",
         "generated questions about a database; business has nested queries, periods and ratios, leaves the joins to a "

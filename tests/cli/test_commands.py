@@ -167,14 +167,14 @@ def test_user_facing_error_names_resolve_to_classes() -> None:
 def test_an_invalid_path_is_rejected_and_a_full_disk_is_a_failure(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    for number, status in ((errno.EACCES, 2), (errno.ENOSPC, 1)):
+    for number, status, advice in ((errno.EACCES, 2, ""), (errno.ENOSPC, 1, "; free some space")):
 
         def fail(run: str, uri: str | None, number: int = number) -> int:
             raise OSError(number, os.strerror(number), "/a/file")
 
         monkeypatch.setattr("symphony_fl.tracking.replay.replay_runs", fail)
         assert main(["replay", "all"]) == status
-        assert capsys.readouterr().err == f"symphony: /a/file: {os.strerror(number)}\n"
+        assert capsys.readouterr().err == f"symphony: /a/file: {os.strerror(number)}{advice}\n"
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])

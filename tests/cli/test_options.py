@@ -96,7 +96,7 @@ def validator() -> jsonschema.Draft202012Validator:
 def test_the_schema_accepts_bundled_recipes(name: str, validator: jsonschema.Draft202012Validator) -> None:
     file = RECIPES_FOLDER / f"{name}.yaml"
     validator.validate(OmegaConf.to_container(OmegaConf.load(file), resolve=True))
-    validator.validate(load_recipe(name).model_dump())
+    validator.validate(load_recipe(name).to_saved_values())
 
 
 @pytest.mark.parametrize(

@@ -27,7 +27,8 @@ def test_the_workflow_runs_what_continuous_integration_runs_anywhere() -> None:
     jobs = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())["jobs"]
     assert [step["run"] for step in jobs["test"]["steps"] if "run" in step] == ["bash .ci/run"]
     known = {item.rpartition(" ")[2] for item in PROJECT["classifiers"]}
-    assert set(jobs["test"]["strategy"]["matrix"]["python"]) <= known
+    assert (ROOT / ".python-version").read_text().strip() in known
+    assert jobs["test"]["steps"][1]["with"]["python-version-file"].endswith("/.python-version")
 
 
 def test_the_image_makes_what_the_makefile_makes() -> None:

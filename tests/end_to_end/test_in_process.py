@@ -26,6 +26,7 @@ from clients.home.founding import found
 from strategies.roster import RosterError
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.launch.local_superlink import LaunchError
+from symphony_fl.launch.run_directory import prepare_folder
 from symphony_fl.launch.runtime import InProcess
 from symphony_fl.metrics.history import History
 
@@ -64,7 +65,7 @@ TAUGHT = ("feedback=lessons", "feedback.source=taste", "feedback.source.records=
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("taught", [(), TAUGHT], ids=["tasks", "feedback"])
+@pytest.mark.parametrize("taught", [weekly(()), TAUGHT], ids=["tasks", "feedback"])
 def test_killed_while_agents_learn_and_resumed(play: Run, tmp_path: Path, taught: tuple[str, ...]) -> None:
     """kill -9 of the process that runs the strategy: its workers end with it, and at most the round is lost. Then of
     one worker, in a resumed run: nothing is lost."""
@@ -96,7 +97,7 @@ def test_killed_while_agents_learn_and_resumed(play: Run, tmp_path: Path, taught
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("architecture", ["gpt2", "qwen2", "gemma", "phi"])
+@pytest.mark.parametrize("architecture", ["gpt2", *map(weekly, ("qwen2", "gemma", "phi"))])
 def test_other_architectures_run_and_resume(play: Run, tmp_path: Path, architecture: str) -> None:
     """Small random models: of 256 guesses at one letter a few are right, and an adapter learns from these."""
     context = {"n_positions" if architecture == "gpt2" else "max_position_embeddings": 256}
@@ -125,7 +126,8 @@ def test_other_architectures_run_and_resume(play: Run, tmp_path: Path, architect
     assert json.loads(resumed.read_text())["adapter_digests"] == calm["adapter_digests"]
 
 
-def _homes_of_another_recipe(run: Path) -> None:
+def _homes_of_another_recipe(run: Path, *overrides: str) -> None:
+    prepare_folder(load_recipe("smoke", overrides), run)
     for number in range(3):
         home = run / "agents" / f"000{number}"
         home.mkdir(parents=True)
@@ -137,7 +139,7 @@ NAMED = "missing 0, 1, 2; rejected: {}.*belongs to another recipe"
 
 def test_agents_that_fail_are_named(play: Run, tmp_path: Path) -> None:
     """When no agent can introduce itself the roster says who did not, and why, without waiting for the others."""
-    _homes_of_another_recipe(tmp_path / "run")
+    _homes_of_another_recipe(tmp_path / "run", "limits.wait_for_nodes=86400")
     with pytest.raises(RosterError, match=NAMED.format("")):
         play("smoke", "limits.wait_for_nodes=86400")
     assert json.loads((tmp_path / "run" / "result.json").read_text())["status"] == "failed"
@@ -145,7 +147,7 @@ def test_agents_that_fail_are_named(play: Run, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_agents_that_fail_in_processes_of_their_own_are_named(run_in_process: Run, tmp_path: Path) -> None:
-    _homes_of_another_recipe(tmp_path / "here")
+    _homes_of_another_recipe(tmp_path / "here", "limits.wait_for_nodes=1000")
     with pytest.raises(LaunchError, match=NAMED.format("HomeError: ")):
         run_in_process("smoke", "limits.wait_for_nodes=1000")
     assert json.loads((tmp_path / "here" / "result.json").read_text())["status"] == "failed"

@@ -145,7 +145,7 @@ def test_server_and_agents_killed_between_rounds_and_resumed(play: Run, tmp_path
     assert resumed["rounds"] == 4 and resumed["status"] == "completed"
 
 
-@pytest.mark.integration
+@pytest.mark.weekly  # a special case of the next test
 def test_killed_once_between_rounds_and_resumed(play: Run, tmp_path: Path) -> None:
     _killed_and_resumed(play, tmp_path, kills=1, rounds=8)
 

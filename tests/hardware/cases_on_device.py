@@ -54,7 +54,7 @@ LEARNERS = {
     "trl": "learner=trl learner.prompts=8 learner.kl=0.1",
     "nf4": "model.quantization=nf4 model.dtype=bfloat16 learner.prompts=8",
     "lora_sb": "adapter.kind=lora_sb model.dtype=float16 learner.prompts=8",
-    "cells": "selfplay=cells selfplay.bootstrap=1 selfplay.group=2 memory=episodic curriculum=learnability",
+    "cells": "selfplay=cells selfplay.bootstrap=15 learner.prompts=16 memory=episodic curriculum=learnability",
     "dpo, awr, sft": f"{FEEDBACK} feedback.rewards=awr feedback.demonstrations=sft",
     "rrhf, spin": f"{FEEDBACK} feedback.preferences=rrhf feedback.demonstrations=spin",
     **{

@@ -123,11 +123,11 @@ def test_balance_corrects_a_biased_solver_but_invents_no_label_for_a_skewed_agen
     assert count(skewed, 1) == ["a"] * 15 and set(count(skewed, 100)) == set("abc")
 
 
-def test_votes_keep_a_rare_label_rare(plan, write_tickets, monkeypatch):
+def test_votes_keep_a_rare_label_rare(plan, write_tickets, monkeypatch, tmp_path):
     rows = write_tickets("rare.csv", [1, 4, *range(0, 102, 3)])  # with the added rows, a tenth is `money`
     unlabelled, test = write_tickets("more.csv", range(200, 260)), write_tickets("test.csv", [300, 301])
     options = "selfplay.confidence=0", "selfplay.warmup=0", "tasks.validation=0", "agents=1"
-    learner = build_learner(plan(rows, *options, unlabelled=unlabelled, test=test))
+    learner = build_learner(plan(rows, *options, unlabelled=unlabelled, test=test), tmp_path)
     monkeypatch.setattr("symphony_fl.sources.rows.votes.pool_votes", lambda *arguments: None)
 
     def count_rare(margins):

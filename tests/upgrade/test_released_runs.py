@@ -150,7 +150,8 @@ def test_a_run_with_a_removed_grammar_resumes_under_its_pin(unpack, unpack_input
     run = unpack("0.4", "interrupted/database")
     assert '"grammar":"composed"' in (run / "recipe.json").read_text()
     pin = read_result(unpack("0.4", "finished/database"))["recipe_digest"]
-    (run / "agents/0000/peers.json").write_text(json.dumps({"recipe": pin}))
+    dids = {index: agent["did"] for index, agent in json.loads((run / "agents.json").read_text()).items()}
+    (run / "agents/0000/peers.json").write_text(json.dumps({"agents": dids, "recipe": pin}))
 
     result = run_here(str(run / "recipe.json"), [], run)
 

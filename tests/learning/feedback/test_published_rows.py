@@ -196,15 +196,15 @@ def test_errors_name_file_row_and_fix(content, message, store, tmp_path) -> None
         import_file(store, file, Provenance())
 
 
-def test_the_command_warns_of_an_unknown_rating_and_reads_it_on_request(tmp_path, capsys) -> None:
+def test_the_command_rejects_an_unknown_rating_and_reads_it_on_request(tmp_path, capsys) -> None:
     open_key_file(tmp_path / "key")
     file = write(tmp_path / "a.csv", "prompt,response,helpfulness\nSum?,9,0\n")
     command = ["feedback", "import", str(tmp_path), str(file)]
     assert main([*command, "--column", "reward=helpfulness"]) == 0
     assert list_contents(FeedbackStore(tmp_path / FILE)) == [Reward("Sum?", "9", 0.0)]
     assert not capsys.readouterr().err
-    assert main(command) == 0
-    assert re.search(r"'helpfulness' \(first in row 2\).* --column reward=NAME", capsys.readouterr().err)
+    assert main(command) == 2
+    assert re.search(r"row 2: helpfulness = .* --column reward=helpfulness", capsys.readouterr().err)
 
 
 def test_a_conversation_is_exported_as_redacted_messages(store, tmp_path) -> None:

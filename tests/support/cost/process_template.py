@@ -32,7 +32,8 @@ PRELOADED = """
     clients.service.agent_process clients.service.service strategies.server_app strategies.grids.in_memory
     symphony_fl.cli.main symphony_fl.reports.plots symphony_fl.tracking.mlflow_store
     mlflow.store.tracking.sqlalchemy_store symphony_fl.learning.model.modules.lean_peft
-    transformers.models.llama.modeling_llama
+    transformers.models.llama.modeling_llama symphony_fl.training.plan symphony_fl.serving.predictor
+    symphony_fl.sources.databases.skill symphony_fl.sources.rows.inference
 """.split()
 MAX_DESCRIPTORS = 64
 ARGUMENT_ADDRESSES = slice(45, 47)  # arg_start and arg_end in /proc/PID/stat, counted after the name

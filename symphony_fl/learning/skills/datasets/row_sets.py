@@ -179,7 +179,8 @@ def select_validation_rows(rows: RowSet, test: RowSet | None, count: int) -> np.
     """
     trainable = _find_trainable(rows, test)
     order = np.argsort(rows.examples.hashes[trainable], kind="stable")
-    return np.take(trainable, order[: min(count, len(trainable) // RESERVED_ONE_IN)])
+    indices: np.ndarray = trainable[order[: min(count, len(trainable) // RESERVED_ONE_IN)]]
+    return indices
 
 
 def _find_trainable(rows: RowSet, test: RowSet | None) -> np.ndarray:
