@@ -7,10 +7,8 @@ import sys
 from pathlib import Path
 
 import pytest
-import torch
 
 HERE = Path(__file__).parent
-pytestmark = pytest.mark.skipif(torch.__version__ < "2.13", reason="the simulated device needs PyTorch 2.13")
 
 
 def run_with_device(*arguments, path="", **variables):

@@ -127,7 +127,7 @@ class Guard:
             rows = fetch_rows(cursor, limits)
             rows.columns = tuple(column[0][:100] for column in cursor.description)
             return rows
-        except (sqlite3.Error, sqlite3.Warning) as error:  # Warning: several statements, in Python 3.11
+        except sqlite3.Error as error:
             raise SqlError(_classify_error(error), str(error)) from None
         except MemoryError:
             raise SqlError("memory", f"SQLite reached its memory limit of {HEAP_BYTES} bytes") from None
