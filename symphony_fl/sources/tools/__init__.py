@@ -12,5 +12,6 @@ checks.py     the faults of a request; words.py: the comparison of English words
 variation.py  edits of a written request; decoys.py: stand-ins for other members' tools
 judge.py      equal calls or equal effects
 proposer.py   a round's requests, and their rewards
+starter/      model-written dialogues on other tools
 environments/ tools whose tasks come from rows or an environment; the modules above build on it
 """
