@@ -6,10 +6,11 @@ import pytest
 
 from clients.protocol.messages import pack_greeting
 from symphony_fl.build.checks import check_recipe
-from symphony_fl.config.recipe import RecipeError, load_recipe, recipe_from_json
+from symphony_fl.config.recipe import RecipeError, dump_yaml, load_recipe, recipe_from_json
 from symphony_fl.launch.run_directory import adopt_stored_recipe
 from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.registry import get_model_spec
+from symphony_fl.serving.exported import read_export
 
 
 @pytest.mark.parametrize(
@@ -96,3 +97,23 @@ def test_a_stored_smollm2_run_keeps_its_converted_weights(unpack, tmp_path, monk
     (tmp_path / "models/smollm2-0123").mkdir(parents=True)
     (tmp_path / "models/smollm2-0123.lock").touch()
     assert get_model_spec(name).locate() == tmp_path / "models/smollm2-0123"
+
+
+def test_a_recipe_that_was_shown_and_saved_still_loads(unpack, tmp_path):
+    values = json.loads(unpack("0.5", "recipes/default.json").read_text())
+    del values["version"]
+    assert values["selfplay"]["bootstrap_round"] == 0
+    (tmp_path / "mine.yaml").write_text(f"# digest 0123456789abcdef\n{dump_yaml(values)}")
+    assert load_recipe(str(tmp_path / "mine.yaml")) == load_recipe("default")
+
+
+def test_an_export_keeps_the_prompt_format_of_a_release_without_the_option(tmp_path):
+    sections = {
+        "model": {},
+        "adapter": {},
+        "learner": {},
+        "tasks": {"rows": [{"name": "a", "metric": "sql"}]},
+    }
+    (tmp_path / "symphony.json").write_text(json.dumps(sections))
+    (rows,) = read_export(tmp_path)[0].tasks.rows
+    assert (rows.linking, rows.grammar, rows.candidates) == ("words", "templates", 0)
