@@ -187,7 +187,8 @@ def test_a_signal_shuts_a_command_down_cleanly(number: signal.Signals, tmp_path:
         "from symphony_fl.storage.temporary import temporary_folder\n"
         "def wait(run, uri):\n"
         "    with temporary_folder('x') as folder:\n"
-        "        print(folder.path, flush=True); time.sleep(60)\n"
+        "        print(folder.path, flush=True)\n"
+        "        for _ in range(1200): time.sleep(0.05)  # a signal just before a sleep does not interrupt it\n"
         "replay.replay_runs = wait; sys.exit(main(['replay', 'all']))"
     )
     command = [sys.executable, "-c", code]

@@ -12,6 +12,7 @@ from symphony_fl.edge.society import DeviceSociety
 from symphony_fl.requests.payload import Question
 from symphony_fl.serving.device_network import LiveRun
 from symphony_fl.society.requirements import Requirements
+from symphony_fl.storage.best_adapter import locate_shared_adapter
 
 pytest.importorskip("iroh")
 pytestmark = [pytest.mark.loopback, pytest.mark.integration]
@@ -104,5 +105,7 @@ def test_devices_start_join_and_leave_without_a_server(folder, start, capsys):
         members,
         lambda states: {(s["phase"], s["state"]) for s in states} == {("finished", states[0]["state"])},
     )
-    adapters = {(folder / f"{n}/homes/run/adapter/adapter_model.safetensors").read_bytes() for n in members}
+    # A member exports its start instead if that scored higher, so the last adapters are compared.
+    shared = [locate_shared_adapter(folder / f"{n}/homes/run", gossips=False) for n in members]
+    adapters = {(one / "adapter_model.safetensors").read_bytes() for one in shared}
     assert len(adapters) == 1 and [health(folder / str(n))["errors"] for n in members] == [0, 0, 0]

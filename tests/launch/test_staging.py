@@ -24,10 +24,11 @@ def test_the_copy_holds_the_app_and_nothing_else(tmp_path: Path) -> None:
     assert not copy.exists()
     bundled = set(zipfile.ZipFile(tmp_path / "app.fab").namelist())
     kinds = {".py", ".toml", ".md", ".yaml", ".json", ".jsonl"}
+    unread = [ROOT / "symphony_fl/examples/data", ROOT / "symphony_fl/sources/tools/starter"]  # by agents
     needed = {
         path.relative_to(ROOT).as_posix()
         for package in ("symphony_fl", "strategies", "clients", "recipes")
         for path in (ROOT / package).rglob("*")
-        if path.suffix in kinds and not path.is_relative_to(ROOT / "symphony_fl/examples/data")
+        if path.suffix in kinds and not any(map(path.is_relative_to, unread))
     }
     assert needed <= bundled, f"fab-include in pyproject.toml lacks {sorted(needed - bundled)}"

@@ -46,7 +46,7 @@ def dry_run(tmp_path):
 
 
 def write_new(folder, header, labels):
-    rows = [f"new {n} {label[0]},{label}" for n in range(30) for label in labels]
+    rows = [f"new {label[0]} {n},{label}" for n in range(30) for label in labels]
     (folder / "new.csv").write_text("\n".join([header, *rows]))
     return folder / "new.csv"
 

@@ -95,7 +95,7 @@ def test_a_sheet_of_a_workbook_goes_with_a_csv_test_file(plan, write_tickets, tm
 
 def test_prompts_beyond_the_context_are_reported_by_row(plan, tmp_path):
     lines = []
-    file = write_rows(tmp_path, lambda n: {"prompt": f"q{n}" * (400 if n == 6 else 1), "answer": n})
+    file = write_rows(tmp_path, lambda n: {"prompt": f"q{n}?" * (400 if n == 6 else 1), "answer": n})
     preflight(plan(file), lines.append, local=True)
     assert any("(row 7) exceed the model's context of 512" in line for line in lines)
 

@@ -13,6 +13,7 @@ from clients.home.home import Home
 from symphony_fl.edge.control import update_control
 from symphony_fl.edge.device import health
 from symphony_fl.metrics.history import History
+from symphony_fl.storage.best_adapter import locate_shared_adapter
 
 FOUR_SKILLS = """
     strategy=autonomous exchange.transport=iroh strategy.peer_timeout=8 agents=3 guests.most=1
@@ -111,8 +112,9 @@ class AutonomousNetwork(Loopback):
         return json.loads((self.run / "result.json").read_text())
 
     def read_adapters(self):
-        path = f"homes/{self.run.name}/adapter/adapter_model.safetensors"
-        return {(self.device(number) / path).read_bytes() for number in self.list_devices()}
+        homes = [self.device(number) / "homes" / self.run.name for number in self.list_devices()]
+        folders = [locate_shared_adapter(home, gossips=False) for home in homes]
+        return {(folder / "adapter_model.safetensors").read_bytes() for folder in folders}
 
     def kill_server(self):
         self.wait_for_round(2)
