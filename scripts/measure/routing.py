@@ -19,9 +19,9 @@ from unittest.mock import patch
 
 import numpy as np
 
+from symphony_fl.learning.model.encoder import SentenceEncoder
 from symphony_fl.learning.skills import install_prompts
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
-from symphony_fl.requests.encoder import SentenceEncoder
 from symphony_fl.requests.orchestrator import understand
 from symphony_fl.requests.readers import interpreter_of
 from symphony_fl.requests.request import Request

@@ -27,7 +27,7 @@ from torch import Tensor, nn
 from torch.nn.functional import binary_cross_entropy_with_logits, cross_entropy
 from transformers import BertModel
 
-from symphony_fl.requests.pretrained import REPOSITORY, REVISION, encoder_folder
+from symphony_fl.learning.model.minilm import REPOSITORY, REVISION, encoder_folder
 from symphony_fl.toy.requests import phrases as phrases_package
 from symphony_fl.toy.requests.parsing.network import Writer, states_of
 from symphony_fl.toy.requests.parsing.parser import WEIGHTS, named, packed, unpacked

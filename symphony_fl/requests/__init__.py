@@ -9,7 +9,6 @@ readers.py          the choice of an interpreter, and the plug-in interface of r
 routing.py          the choice of a skill; skill_classifier.py: by embeddings; example_requests.py: its examples
 planning.py         clarification and decomposition by planner_model.py (local) or planner_endpoint.py (HTTP)
 whole_text.py       requests for skills that take free text, which are not parsed
-encoder.py          the sentence encoder (loads torch); pretrained.py: its weights, from the hub
 clarification.py    clarifying questions for ambiguous or incomplete requests
 execution.py        concurrent execution of the steps; aggregation.py: voting among several answers
 society_network.py  sends steps to the society; payload.py: the wire format of questions and answers

@@ -78,8 +78,8 @@ def _build_classifier(
     """
     if reader == "phrases" or not (examples := collect_examples(whole, parsed)):
         return None
+    from symphony_fl.learning.model.encoder import SentenceEncoder  # loads torch
     from symphony_fl.learning.model.modules.hub import NotDownloaded
-    from symphony_fl.requests.encoder import SentenceEncoder  # loads torch
 
     try:
         return SkillClassifier(examples, partial(SentenceEncoder().embed, layers=LAYERS))

@@ -11,6 +11,7 @@ heap.py              heap trimming and checkpointed layers
 key_values.py        key-value caches; prefix_cache.py: reuse of a long prefix
 packed_linear.py     faster linear layers for decoding; autocast.py: products in bfloat16
 smollm2.py           a pinned pretrained model
+encoder.py           the sentence encoder; minilm.py: its pinned weights
 modules/             transformers' modules and peft
 hardware.py          the accelerators of this machine; hardware_inspection.py: their test
 download.py          the download of weights, with progress

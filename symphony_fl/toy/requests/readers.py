@@ -28,7 +28,7 @@ def _build_parser(cards: Sequence[SkillCard], reader: ReaderName) -> Interpreter
     phrases = Decomposer(Reader(cards, HashedNgrams(READING_SIZE)))
     if reader == "phrases" or (reader == "auto" and not any(card.meaning in SKILLS for card in cards)):
         return phrases
-    from symphony_fl.requests.pretrained import encoder_folder
+    from symphony_fl.learning.model.minilm import encoder_folder
     from symphony_fl.toy.requests.parsing.interpreter import ParsingInterpreter  # loads torch
     from symphony_fl.toy.requests.parsing.parser import Parser
 

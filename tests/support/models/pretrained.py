@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 from namespaces import original_namespace
 
+from symphony_fl.learning.model.minilm import encoder_folder
 from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.model.modules.hub import NotDownloaded
 from symphony_fl.learning.model.smollm2 import smollm2_folder
-from symphony_fl.requests.pretrained import encoder_folder
 
 
 def smollm2_or_skip() -> Path:

@@ -12,8 +12,8 @@ import torch
 from safetensors.torch import load_file
 from torch import Tensor
 
-from symphony_fl.requests.encoder import Encoder
-from symphony_fl.requests.pretrained import encoder_folder
+from symphony_fl.learning.model.encoder import Encoder
+from symphony_fl.learning.model.minilm import encoder_folder
 from symphony_fl.requests.request import RequestError
 from symphony_fl.toy.requests.parsing.network import Writer, states_of
 from symphony_fl.toy.requests.parsing.programs import ParsedStep, Program

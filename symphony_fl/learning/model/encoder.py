@@ -19,7 +19,7 @@ from tokenizers import Tokenizer
 from torch import Tensor
 from torch.nn.functional import embedding, gelu, layer_norm, linear, normalize, scaled_dot_product_attention
 
-from symphony_fl.requests.pretrained import encoder_folder
+from symphony_fl.learning.model.minilm import encoder_folder
 
 HEADS = 12
 EPSILON = 1e-12

@@ -6,7 +6,7 @@ import torch
 from pretrained import encoder_or_skip
 from transformers import BertConfig, BertModel
 
-from symphony_fl.requests.encoder import HEADS, Encoder, SentenceEncoder
+from symphony_fl.learning.model.encoder import HEADS, Encoder, SentenceEncoder
 
 
 def test_the_states_are_those_of_transformers() -> None:
