@@ -225,10 +225,12 @@ def _drive_rounds(grid: Grid, run: Run, roster: Roster, recorder: Recorder) -> N
     if finished:
         log(INFO, "symphony: resuming after round %d", finished)
         tell(Step(FIGURES_STAGE, round=finished, rounds=recipe.rounds))
-    elif _lacks_first_evaluation(roster, history):
+    elif _lacks_first_evaluation(roster, history) or _lacks_first_scores(recipe, history):
         _evaluate_start(grid, roster, recorder, config, recipe)
         if recorder.first_failure and not history.rounds("evaluate"):
             raise NoEvaluationError(f"every evaluation before round 1 failed; {recorder.first_failure}")
+    if not recipe.rounds:
+        return
     rounds = recorder.stopping.last_round
     if finished >= rounds and rounds in history.rounds("evaluate"):
         ended = (
@@ -298,6 +300,12 @@ def _lacks_first_evaluation(roster: Roster, history: History) -> bool:
     if 0 not in history.rounds("evaluate"):
         return True
     return not history.rounds("server") and not any(member.round for member in roster.members())
+
+
+def _lacks_first_scores(recipe: Recipe, history: History) -> bool:
+    """Return whether a run that had no rounds, and so no scores, is about to train."""
+    is_unscored = recipe.has_scores and not history.mean("evaluate", "accuracy/mean")
+    return is_unscored and not history.rounds("train")
 
 
 def _evaluate_start(

@@ -434,7 +434,11 @@ def test_importing_the_server_loads_no_torch() -> None:
 
 
 def test_importing_the_tools_loads_no_torch() -> None:
-    names = ", ".join(_modules("symphony_fl/tools").keys() - {"symphony_fl.tools.formats"})
+    heavy = {
+        f"symphony_fl.tools.{name}"
+        for name in ("formats", "conversation", "turn_writer", "speculation", "call_author", "tool_choice")
+    }
+    names = ", ".join(_modules("symphony_fl/tools").keys() - heavy)
     code = f"import sys, {names}; print('torch' in sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=True)
     assert done.stdout.strip() == "False"

@@ -57,7 +57,8 @@ def evaluation(
     if round and is_validated and (best := read_best_adapter(folder)) is not None:
         _export_adapter(policy, folder / LAST_ADAPTER)
         policy.set(best.adapter)
-    if not (tasks := write_held_out(policy, held_out_tasks(recipe))):  # all rows are protected
+    tasks = write_held_out(policy, held_out_tasks(recipe)) if recipe.rounds or recipe.has_scores else []
+    if not tasks:
         _export_adapter(policy, folder / "adapter")
         return audit, ""
     start = time.perf_counter()

@@ -81,6 +81,8 @@ def check_recipe(recipe: Recipe, *, local: bool = True) -> Recipe:
         parse_memory(recipe.limits.memory)
     except ValueError as error:
         raise RecipeError(f"limits.memory = {recipe.limits.memory!r:.80}: {error}") from None
+    if not recipe.rounds:
+        _check_without_rounds(recipe)
     check_privacy(recipe, local=local)
     check_rows(localize_recipe(recipe))
     tasks = recipe.tasks if local else recipe.tasks.model_copy(update={"sources": [], "tests": []})
@@ -194,6 +196,14 @@ def _check_graph(recipe: Recipe, topology: Topology) -> None:
         raise RecipeError(
             f"topology = {topology.name!r}: must be a static graph for exchange.rule = {recipe.exchange.rule.name!r}"
         )
+
+
+def _check_without_rounds(recipe: Recipe) -> None:
+    """Raise RecipeError unless a run's start is of use, and a server hands it over."""
+    if not any(rows.kind == "tools" for rows in recipe.tasks.rows):
+        raise RecipeError("rounds = 0: must be at least 1, except with --tools and no rows")
+    if recipe.asynchronous or recipe.autonomous:
+        raise RecipeError(f"rounds = 0: must be at least 1 with strategy {recipe.strategy.name!r}")
 
 
 def _check_adversary(recipe: Recipe) -> None:

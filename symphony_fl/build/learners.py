@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import fields
 from pathlib import Path
@@ -22,6 +23,7 @@ from symphony_fl.build.resources import apply_resources, get_local_device
 from symphony_fl.build.samplers import build_row_sampler, name_reward_cells, recipe_emphasis, recipe_sampler
 from symphony_fl.build.sources import (
     find_proposing_source,
+    find_starter,
     find_starting_source,
 )
 from symphony_fl.build.weights import count_targets
@@ -57,6 +59,8 @@ if TYPE_CHECKING:
     from symphony_fl.learning.rl.supervised import Supervision
     from symphony_fl.learning.selfplay.bootstrap import Bootstrap
     from symphony_fl.learning.selfplay.selfplay import SelfPlaySettings
+
+logger = logging.getLogger(__name__)
 
 
 def recipe_policy(recipe: Recipe, agent: int = 0, resources: Resources | None = None) -> Policy:
@@ -101,6 +105,9 @@ def recipe_start(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.nda
             policy.base.check_adapter(folders[0])
         start = np.stack([load_adapter(folder, policy.layout) for folder in folders]).mean(0)
         return start, start_base(policy, start)
+    if starter := find_starter(recipe):
+        start = starter.load(policy, logger.warning)
+        return start, start_base(policy, start)
     source = find_starting_source(recipe)
     bootstrap = source.build_warm_start(recipe) if source else _build_bootstrap(recipe)
     if recipe.privacy.has_public_start:
@@ -138,8 +145,10 @@ def start_base(policy: Policy, start: np.ndarray) -> bytes:
 def start_name(recipe: Recipe, agent: int = 0) -> str:
     """Return the cache name `start-<hash of the settings>` of an agent's bootstrapped initial adapter.
 
-    It is "" if the initial adapter is not trained. Needs no torch.
+    It is "" if the initial adapter is not trained, or is a starter. Needs no torch.
     """
+    if find_starter(recipe):
+        return ""
     options = recipe.selfplay
     learner = recipe.learner
     is_warm = recipe.privacy.has_public_start or any(rows.warm_start for rows in recipe.tasks.rows)

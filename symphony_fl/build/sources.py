@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from symphony_fl import registry
 from symphony_fl.config.option import ComponentOptions
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     import numpy as np
 
     from symphony_fl.learning.memory.memory import Memory
+    from symphony_fl.learning.model.adapters import Policy
     from symphony_fl.learning.model.text_model import TextModel
     from symphony_fl.learning.rl.grpo import GRPO, TaskProposer
     from symphony_fl.learning.selfplay.common_start import Teacher
@@ -52,6 +53,16 @@ class ProposerContext:
     shared: Mapping[str, float]  # the network's mean reward by skill
     start: np.ndarray | None  # the initial adapter
     seed: int
+
+
+class Starter(Protocol):
+    """An initial adapter that ships with the package, or is trained once per model."""
+
+    def is_missing(self) -> bool:
+        """Return whether `load` has to train it. Needs no torch."""
+
+    def load(self, policy: Policy, report: Report) -> np.ndarray:
+        """Return it as the policy's vector, float32 [P]."""
 
 
 class Source:
@@ -150,6 +161,10 @@ class Source:
         """Return the proposer of the recipe's `selfplay`, which is one of `proposers`."""
         raise NotImplementedError(f"source {self.name!r} lists proposers, so it needs build_proposer")
 
+    def find_starter(self, recipe: Recipe) -> Starter | None:
+        """Return the initial adapter, if it is the same for all runs of the model. It replaces a warm start."""
+        return None
+
     def build_warm_start(self, recipe: Recipe) -> Teacher | None:
         """Return the proposer's supervised phase, which is part of all agents' initial adapter."""
         return None
@@ -186,6 +201,12 @@ def find_starting_source(recipe: Recipe) -> Source | None:
     """Return the kind that may train the initial adapter: that of the `selfplay`, or one whose rows ask for it."""
     asking = (get_source(rows) for rows in recipe.tasks.rows if rows.warm_start)
     return find_proposing_source(recipe) or next(asking, None)
+
+
+def find_starter(recipe: Recipe) -> Starter | None:
+    """Return the recipe's starter, if it has one."""
+    source = find_starting_source(recipe)
+    return source.find_starter(recipe) if source else None
 
 
 def find_proposing_source(recipe: Recipe) -> Source | None:

@@ -44,7 +44,12 @@ SheetOrConfig = Annotated[
 ]
 Constrain = Annotated[
     bool,
-    typer.Option(help="Give a classifier's label or a reward run's result, or else the whole completion."),
+    typer.Option(
+        help="Give a classifier's label, a reward run's result or checked tool calls, or else the whole completion."
+    ),
+]
+BaseModel = Annotated[
+    bool, typer.Option("--base", help="Use the base model without the adapter, for comparison.")
 ]
 MaxNewTokens = Annotated[
     int | None, typer.Option(min=1, max=32768, metavar="N", help="Token limit of a completion.")
@@ -57,6 +62,7 @@ def chat(
     device: DeviceFolder = None,
     skill: SkillName = "",
     constrain: Constrain = True,
+    base: BaseModel = False,
 ) -> int:
     r"""Send lines to one agent's model, with the run's prompts (\n: a new line). An empty line ends it."""
     loaded_run, chosen = load_agent(run, agent, device)
@@ -64,11 +70,13 @@ def chat(
     from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
     from symphony_fl.learning.skipped import Unusable
     from symphony_fl.learning.tasks.task_sampler import held_out
+    from symphony_fl.serving.chat_session import ChatSession
     from symphony_fl.serving.predictor import Predictor
     from symphony_fl.serving.replies import render_input
 
     recipe = loaded_run.select_recipe(chosen)
     predictor = Predictor.from_run(loaded_run, chosen, skill)
+    predictor = predictor.remove_adapter() if base else predictor.freeze()
     selected = predictor.skill
     policy = loaded_run.policy(chosen)
     if selected is not None or recipe.tasks.rows:
@@ -78,14 +86,15 @@ def chat(
             example = "ENVIRONMENT: YOUR LINE"
     else:
         example = held_out([skill or recipe.tasks.skills[0]], 1, recipe.tasks.held_out_seed)[0].prompt
-    print(f"{'this device' if device else f'agent {agent}'}; example prompt: {example!r}")
+    is_conversation = isinstance(selected, PromptAnswer) and selected.checks
+    opening = "it remembers the conversation" if is_conversation else f"example prompt: {example!r}"
+    print(f"{_name_subject(agent, device, base)}; {opening}")
     console = _Console()
     predictor.permit_calls(predictor.runs_tools and console.approve)
+    session = ChatSession(predictor, constrain=constrain)
     while text := console.read_request():
         try:
-            (reply,) = predictor.answer_all(
-                [text], predictor.render_text, constrain=constrain, max_new_tokens=None
-            )
+            reply = session.answer(text)
         except (ValueError, Unusable) as error:
             print(f"not answered: {error}")
             continue
@@ -103,6 +112,13 @@ def chat(
         if isinstance(selected, PromptAnswer) and (details := selected.describe_answer(reply.answer)):
             print(details)
     return 0
+
+
+def _name_subject(agent: int, device: Path | None, is_base: bool) -> str:
+    """Return the name of the model that answers."""
+    if is_base:
+        return "the base model"
+    return "this device" if device else f"agent {agent}"
 
 
 class _Console:
@@ -206,8 +222,13 @@ def eval_(
         bool,
         typer.Option("--alone", help="Also train alone for the same steps, and show what joining gained."),
     ] = False,
+    base: BaseModel = False,
 ) -> int:
     """Evaluate one agent greedily. Options default to the run's own settings."""
+    if base and alone:
+        raise typer.BadParameter(
+            "compares the agent, not the base model; remove --base", param_hint="--alone"
+        )
     source = "" if tasks is None else resolve_source(tasks)
     loaded_run, chosen = load_agent(run, agent, device)
     from symphony_fl.cli.alone import plan_control, report_gain, train_control
@@ -239,7 +260,10 @@ def eval_(
         report=print_note,
         progress=ProgressLines().update,
     )
-    rows = evaluate(loaded_run.policy(chosen), predict=True)
+    policy = loaded_run.policy(chosen)
+    if base:
+        policy.set(0 * policy.get())
+    rows = evaluate(policy, predict=True)
     result = summarize_rows(rows)
     is_reward = metric == "reward" if metric else not loaded_run.recipe.has_answers
     _print_errors(rows, errors, is_reward=is_reward)
@@ -249,7 +273,7 @@ def eval_(
             f"{result['replaced']:,} of {len(rows):,} completions give no label and are scored as written; predict "
             f"replaces each by the most probable label, which is right for {result['replaced_right']:,}"
         )
-    subject = "this device" if device else f"agent {agent}"
+    subject = _name_subject(agent, device, base)
     if is_reward and result["reward"] is not None:
         if bounds := result["reward_interval"]:
             print(f"95 % confidence interval: {bounds[0]:.3f} to {bounds[1]:.3f}")
@@ -263,7 +287,9 @@ def eval_(
     if control is not None:
         recipe, folder = control
         result["alone"] = report_gain(rows, evaluate(train_control(recipe, folder)), recipe)
-    write_result(json_file, {"agent": None if device else agent, **result, "tasks": list(map(asdict, rows))})
+    write_result(
+        json_file, {"agent": None if device or base else agent, **result, "tasks": list(map(asdict, rows))}
+    )
     return 0
 
 

@@ -63,7 +63,12 @@ Tools = Annotated[
         help="Python tools, or JSON of MCP servers or schemas. Without DATA, the model writes the tasks. Repeatable.",
     ),
 ]
-Rounds = Annotated[int | None, typer.Option(min=1, metavar="N", help="Rounds of training and exchange.")]
+Rounds = Annotated[
+    int | None,
+    typer.Option(
+        min=0, metavar="N", help="Rounds of training and exchange; with tools, 0 keeps the starter."
+    ),
+]
 
 
 def split_words(words: Sequence[str]) -> tuple[list[str], list[str]]:
@@ -283,6 +288,7 @@ def train(
         return 0 if folder is None else follow_run(folder, json_file)
     recipe = plan_training(request, report)
     folder = folder or new_run_folder(recipe)
+    in_process |= not (recipe.rounds or on_devices)  # nothing is exchanged
     if dry_run:
         if not on_devices:
             report_resources(recipe, plan_resources(recipe, in_process=in_process), report)

@@ -56,7 +56,9 @@ class Recipe(Options):
     agents_per_node: int = option(
         1, "agents per SuperNode; raise it to simulate well over 100 agents on one machine", low=1, high=4096
     )
-    rounds: int = option(30, "number of rounds; async_gossip: mean over the agents", low=1)
+    rounds: int = option(
+        30, "number of rounds; async_gossip: mean over the agents; 0: only the starter", low=0
+    )
     seed: int = option(0, "seed of the run", low=0, high=2**31 - 1)
     model: ModelOptions = option(ModelOptions(), "the base model")
     cohorts: CohortOptions = option(CohortOptions(), "further base models")
@@ -166,7 +168,9 @@ class Recipe(Options):
 
     @property
     def has_scores(self) -> bool:
-        """Whether agents are scored. A private simulation without test rows is not; devices always name some."""
+        """Whether agents are scored. That needs test rows without rounds, and in a private simulation."""
+        if not self.rounds:
+            return any(rows.test for rows in self.tasks.rows)
         lacks_test = any((rows.source or rows.files) and not rows.test for rows in self.tasks.rows)
         return not (self.privacy.epsilon and lacks_test)
 

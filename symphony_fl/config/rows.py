@@ -178,9 +178,18 @@ class RowsOptions(Options):
     tool_seconds: float = option(
         30.0, "time limit of a tool's call, which ends its episode", above=0, high=86400
     )
-    warm_start: int = option(0, "supervised steps on made-up episodes that teach the format of calls", low=0)
-    warm_start_tools: Literal["own", "invented"] = option(
-        "own", "tools of the warm start; with own, all agents need the same tools"
+    warm_start: int = option(
+        0, "supervised steps before round 1, on the episodes of `warm_start_tools`", low=0
+    )
+    warm_start_tools: Literal["own", "invented", "starter"] = option(
+        "own",
+        "starter teaches the general habits of tool use; own and invented only the format of calls, with the run's "
+        "tools, which all agents then need, or with made-up ones",
+    )
+    checks: bool = option(
+        False,
+        "outside training, a program checks calls and asks for values that nobody stated; prompts have today's "
+        "date, and only some tools of a large catalogue (kind: tools)",
     )
 
     @property

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from symphony_fl.build.components import agent_rank
 from symphony_fl.build.learners import recipe_policy, recipe_start, start_name
+from symphony_fl.build.sources import find_starter
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import recipe_from_json
 from symphony_fl.config.rows import is_model_writer
@@ -28,11 +29,22 @@ CODE = (
 
 
 def download_models(recipe: Recipe, progress: Progress) -> None:
-    """Download the recipe's model and any that write questions for its data, so that no handshake or round waits."""
+    """Obtain the recipe's model, its starter and any writer of questions, so that no handshake or round waits."""
     download_weights(recipe.model.name, recipe.model.revision, progress)
     for rows in recipe.tasks.rows:
         if is_model_writer(rows.writer):
             download_weights(rows.writer, "", progress)
+    _train_starters(recipe, progress)
+
+
+def _train_starters(recipe: Recipe, progress: Progress) -> None:
+    """Train the starters that are neither shipped nor cached, which takes longer than a handshake may."""
+    for cohort, agent in _pick_one_per_cohort(recipe):
+        if (starter := find_starter(cohort)) and starter.is_missing():
+            from symphony_fl.learning.model.adapters import release_models
+
+            starter.load(recipe_policy(cohort, agent), progress)
+            release_models()
 
 
 def missing_start(recipe: Recipe, cache: Path | None = None) -> bool:

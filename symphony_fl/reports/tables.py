@@ -136,9 +136,8 @@ def summary(result: Mapping[str, Any]) -> list[tuple[str, str]]:
 def _describe_accuracy(result: Mapping[str, Any]) -> list[tuple[str, str]]:
     """Return the summary lines on accuracy and held-out loss; none for a run without gold answers."""
     if not result.get("has_scores", True) and result["accuracy_after"] is None:
-        return [
-            ("accuracy", "not measured, since all rows are protected; use --test, or `symphony eval FILE`")
-        ]
+        cause = "all rows are protected" if result["rounds"] else "nothing was trained"
+        return [("accuracy", f"not measured, since {cause}; use --test, or `symphony eval FILE`")]
     if not result.get("has_answers", True):
         return []
     is_member = "member" in result

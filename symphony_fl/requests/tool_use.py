@@ -10,8 +10,8 @@ import re
 from dataclasses import asdict, dataclass
 from typing import Any
 
-MAX_TOOLS = 128
-MAX_TOOL_BYTES = 64 << 10  # of all signatures, as JSON
+MAX_TOOLS = 1024
+MAX_TOOL_BYTES = 768 << 10  # of all signatures, as JSON
 MAX_CALLS = 32  # of one message
 MAX_TURNS = 512
 MAX_TURN_BYTES = 160 << 10  # of all messages with their calls and results, as JSON

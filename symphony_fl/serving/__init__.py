@@ -20,7 +20,8 @@ lessons.py        feedback records from others' answers to its own requests
 card_code.py      the model card's code, which reproduces the run's answers
 replies.py        prompts for users' inputs
 responder.py      an agent's answers to awarded questions; completions.py: their batched, streamed generation
-tools/            answers and exports that call a client's tools; known_prompts.py: prompts that are given as tokens
+tools/            answers and exports that call a client's tools
+chat_session.py   the history of `chat`
 device_network.py  a live network of devices, for the gateway
 device_run.py     a run as one device stores it
 hub.py            upload of an export to the Hugging Face hub

@@ -29,6 +29,7 @@ from symphony_fl.learning.skills.answers import METRIC_NAMES, extract_answer, sc
 from symphony_fl.learning.skills.base import Skill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.tools.episode import Transcript
+from symphony_fl.tools.messages import format_messages
 from symphony_fl.tools.short_calls import Call, format_call
 
 _SHORTLIST = 8  # labels that are scored before the others
@@ -41,7 +42,8 @@ class Prediction:
     Attributes
     ----------
     answer : a classifier's label, a reward run's final result, or else the completion; empty if there is a `problem`.
-    confidence : the model's probability of a label, or else the geometric mean probability of the tokens.
+    confidence : the model's probability of a label, of a checked decision to call a tool or not, or else the
+        geometric mean probability of the tokens.
     problem : the reason why the input has no answer, such as an empty cell or an episode's limit; otherwise empty.
     completion : the text that the model wrote; with tools, the transcript of the episode.
     replaced : whether the completion gave no label, so that `answer` is the most probable one.
@@ -51,6 +53,7 @@ class Prediction:
     unsure : whether a vote chose the answer, and `confidence`, its estimate of being right, is under 0.75.
     calls : the tool calls that were not executed, because they may write or cannot run; each has `name` and
         `arguments`. The episode ends there, and `answer` shows them.
+    messages : with checked tool calls, the whole conversation. Add the user's next message to continue it.
     """
 
     answer: str
@@ -64,6 +67,7 @@ class Prediction:
     error: str = ""
     unsure: bool = False
     calls: list[Call] = field(default_factory=list, hash=False)
+    messages: list[dict[str, Any]] = field(default_factory=list, hash=False, repr=False)
 
 
 class AnswerReader:
@@ -89,6 +93,8 @@ class AnswerReader:
         """Return the answer in a completion of `prompt`. `policy` must still hold the adapter that wrote it."""
         held = completion.episode.held if isinstance(completion, Transcript) else []
         raw = Prediction(completion.strip(), confidence, completion=str(completion), calls=held)
+        if isinstance(completion, Transcript) and (earlier := completion.episode.scenario.earlier):
+            raw = replace(raw, messages=format_messages([*earlier, *completion.episode.history]))
         if self.is_verbatim:
             return raw
         if held:

@@ -8,12 +8,10 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Protocol, cast
 
 import numpy as np
 
 from symphony_fl.learning.model.adapters import Policy
-from symphony_fl.learning.model.tokenizer import Tokenizer
 from symphony_fl.learning.prompts.context import prompt_tokens
 from symphony_fl.learning.prompts.markers import decode_texts
 from symphony_fl.learning.prompts.prompt import Prompt
@@ -25,27 +23,8 @@ from symphony_fl.requests.aggregation import Completion
 from symphony_fl.requests.payload import Reply
 from symphony_fl.requests.request import MAX_TOKENS, Chat
 from symphony_fl.serving.answer_reader import AnswerReader
-from symphony_fl.serving.known_prompts import KnownPrompts
 
 logger = logging.getLogger(__name__)
-
-
-class TurnReader(Protocol):
-    """A turn whose prompt and completion are handled as tokens, because it may call tools."""
-
-    @property
-    def prompt_ids(self) -> list[int]:
-        """The tokens that the model continues."""
-
-    @property
-    def end_ids(self) -> tuple[int, ...]:
-        """The tokens that end the turn, besides the model's own."""
-
-    def read_draft(self, ids: Sequence[int]) -> str:
-        """Return the text to stream for the tokens so far."""
-
-    def read(self, ids: Sequence[int], *, truncated: bool) -> Completion:
-        """Return the finished turn."""
 
 
 @dataclass(frozen=True)
@@ -58,7 +37,6 @@ class Job:
     deadline : Unix time at which generation is abandoned.
     report : receives the completions so far, if `chat.stream` is set. Each text extends the previous one.
     reader : converts completions to answers. These do not extend a partial text, so nothing is reported.
-    turn : supplies the prompt's tokens and reads the completions, in a conversation with tools.
     """
 
     prompt: Prompt
@@ -67,7 +45,6 @@ class Job:
     deadline: float = math.inf
     report: Callable[[Reply], None] = lambda reply: None
     reader: AnswerReader | None = None
-    turn: TurnReader | None = None
 
 
 def complete_jobs(policy: Policy, jobs: Sequence[Job]) -> list[Reply | None]:
@@ -80,10 +57,8 @@ def complete_jobs(policy: Policy, jobs: Sequence[Job]) -> list[Reply | None]:
     texts = [(job.prompt.text, job.prompt.whole) for job in jobs]
     replies: list[Reply | None] = [None] * len(jobs)
     batches: dict[tuple[int, float, float], list[int]] = defaultdict(list)
-    tokenizer = _select_tokenizer(policy, jobs)
-    for index, (job, ids) in enumerate(zip(jobs, prompt_tokens(tokenizer, texts), strict=True)):
-        room = MAX_TOKENS if base.context is None else base.context - len(ids)
-        limit = min(job.chat.max_tokens or job.limit, MAX_TOKENS // job.chat.n, room)
+    for index, (job, ids) in enumerate(zip(jobs, prompt_tokens(base.tokenizer, texts), strict=True)):
+        limit = choose_limit(policy, job.chat, job.limit, len(ids))
         if limit < 1:
             replies[index] = Reply((), prompt_tokens=len(ids))
         else:
@@ -99,11 +74,10 @@ def complete_jobs(policy: Policy, jobs: Sequence[Job]) -> list[Reply | None]:
     return replies
 
 
-def _select_tokenizer(policy: Policy, jobs: Sequence[Job]) -> Tokenizer:
-    """Return the model's tokenizer, or one that also knows the tokens of the jobs' turns."""
-    tokenizer = policy.base.tokenizer
-    known = {job.prompt.text: job.turn.prompt_ids for job in jobs if job.turn is not None}
-    return cast(Tokenizer, KnownPrompts(tokenizer, known)) if known else tokenizer
+def choose_limit(policy: Policy, chat: Chat, default: int, prompt: int) -> int:
+    """Return the token limit of a completion after `prompt` tokens; below 1 if they fill the model's context."""
+    room = MAX_TOKENS if policy.base.context is None else policy.base.context - prompt
+    return min(chat.max_tokens or default, MAX_TOKENS // chat.n, room)
 
 
 def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Reply | None]:
@@ -111,7 +85,7 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
 
     Return one reply per job, or None for a job that passed its deadline.
     """
-    tokenizer = _select_tokenizer(policy, jobs)
+    tokenizer = policy.base.tokenizer
     rows = [(index, choice) for index, job in enumerate(jobs) for choice in range(job.chat.n)]
     drafts = [[""] * job.chat.n for job in jobs]
     late: set[int] = set()
@@ -122,7 +96,7 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
     def observe(row: int, ids: list[int]) -> bool:
         """Stream the text of a batch row's tokens so far, if its job asks for that and the text has grown.
 
-        Return True to stop the row because its job has passed its deadline, or its turn has ended.
+        Return True to stop the row because its job has passed its deadline.
         """
         index, choice = rows[row]
         job = jobs[index]
@@ -132,13 +106,13 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
             and not (job.reader or job.prompt.vote)
             and not reopen_thoughts(job.prompt.text, "")
         ):
-            text = job.turn.read_draft(ids) if job.turn else trim_unsettled(decode(ids), job.prompt.stop)
+            text = trim_unsettled(decode(ids), job.prompt.stop)
             if len(text) > len(drafts[index][choice]):
                 drafts[index][choice] = text
                 job.report(Reply(tuple(map(Completion, drafts[index]))))
         if time.time() > job.deadline:
             late.add(index)
-        return index in late or _ends_turn(job, ids)
+        return index in late
 
     rollout = generate_answers(
         policy.forward(train=False),
@@ -147,7 +121,7 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
         max_new_tokens=limit,
         temperature=jobs[0].chat.temperature,
         top_p=jobs[0].chat.top_p,
-        seed=[_derive_seed(jobs[index].chat.seed, choice) for index, choice in rows],
+        seed=[derive_seed(jobs[index].chat.seed, choice) for index, choice in rows],
         end_ids=policy.base.end_ids,
         observe=observe,
     )
@@ -157,10 +131,7 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
     lengths = rollout.prompt_mask.sum(dim=1).tolist()
     for row, ((index, _), ids) in enumerate(zip(rows, rollout.list_completion_ids(), strict=True)):
         job, text, replaced = jobs[index], rollout.texts[row], False
-        truncated = not (ids[-1] in ends or _ends_turn(job, ids) or is_stopped(decode(ids), job.prompt.stop))
-        if job.turn is not None:
-            completions[index].append(job.turn.read(ids, truncated=truncated))
-            continue
+        truncated = not (ids[-1] in ends or is_stopped(decode(ids), job.prompt.stop))
         if job.reader is not None and index not in late:
             prediction = job.reader.read(policy, job.prompt, text, confidences[row])
             text = prediction.answer
@@ -174,11 +145,6 @@ def _complete_batch(policy: Policy, jobs: Sequence[Job], limit: int) -> list[Rep
     ]
 
 
-def _ends_turn(job: Job, ids: Sequence[int]) -> bool:
-    """Return whether the last token closes a turn with tools."""
-    return job.turn is not None and ids[-1] in job.turn.end_ids
-
-
-def _derive_seed(seed: int, choice: int) -> int:
+def derive_seed(seed: int, choice: int) -> int:
     """Derive an independent sampling seed for one of a request's `n` completions."""
     return int(np.random.SeedSequence([seed % (1 << 64), choice]).generate_state(1)[0])

@@ -26,6 +26,7 @@ from symphony_fl.serving.run_folder import ENDED, check_ended
 from symphony_fl.storage.best_adapter import report_initial_adapters
 from symphony_fl.storage.folders import home_folder
 
+UNMEASURED = 0.5  # the score with which an agent offers a skill in a run without rounds or test rows
 ADAPTER = "adapter"  # PEFT directory within an agent's state directory
 
 
@@ -104,12 +105,13 @@ class FinishedRun:
         """Set `agents` and `rounds` from `agents.json` and an evaluation. Raises RecipeError for a missing adapter."""
         roster = json.loads((self.folder / "agents.json").read_text(encoding="utf-8"))
         self.rounds = evaluation.rounds
+        unmeasured = {} if self.recipe.rounds else dict.fromkeys(self.recipe.tasks.skills, UNMEASURED)
         self.agents = tuple(
             RunAgent(
                 int(agent_id),
                 facts["did"],
                 home_folder(self.folder, int(agent_id)),
-                dict(evaluation.skills.get(facts["did"], {})),
+                dict(evaluation.skills.get(facts["did"]) or unmeasured),
             )
             for agent_id, facts in roster.items()
         )

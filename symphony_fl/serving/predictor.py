@@ -111,7 +111,7 @@ class Predictor:
         inputs : texts, lists of messages or rows as dicts; or a `pandas.DataFrame` or `datasets.Dataset`.
         column : the rows' input column, if it is not the one that the run was trained on.
         constrain : read the answer in each completion; see `Prediction`. Replaced answers are counted in a logged
-            warning. With False, every answer is the whole completion.
+            warning. With False, every answer is the whole completion, and tool calls are not checked.
         max_new_tokens : the limit of a completion; by default the run's.
 
         Raises
@@ -152,6 +152,13 @@ class Predictor:
         policy = self._load_policy()
         frozen._frozen = policy, policy.get().copy()  # noqa: SLF001
         return frozen
+
+    def remove_adapter(self) -> Predictor:
+        """Return a copy that answers with the base model, for comparison."""
+        policy = self._load_policy()
+        plain = copy.copy(self)
+        plain._frozen = policy, np.zeros_like(policy.get())  # noqa: SLF001
+        return plain
 
     def _load_policy(self) -> Policy:
         """Install the run's skills and adapter, since another run may have used this process since the last call."""
@@ -238,7 +245,7 @@ class Predictor:
         """
         skips: Counter[str] = Counter()
         reader = self.reader if constrain else AnswerReader(self.recipe, None)
-        prompts = prompts if constrain else [replace(prompt, vote=None) for prompt in prompts]
+        prompts = prompts if constrain else list(map(_remove_checks, prompts))
         predictions: dict[int, Prediction] = {}
         for batch, rollout in complete_greedily(
             policy.forward(train=False),
@@ -326,6 +333,11 @@ def load(
         adapter = chosen.home / ADAPTER
         return Predictor(recipe, adapter, skill=skill, resources=finished.resources).permit_calls(execute)
     return Predictor.from_run(finished, finished.agents[agent], skill).permit_calls(execute)
+
+
+def _remove_checks(prompt: Prompt) -> Prompt:
+    """Return a prompt whose completion is the model's own."""
+    return replace(prompt, vote=None, scenario=prompt.scenario and replace(prompt.scenario, converse=None))
 
 
 def _list_inputs(inputs: Any) -> list[Any]:

@@ -22,7 +22,7 @@ from symphony_fl.requests.payload import Question, Reply, prepare_task
 from symphony_fl.requests.request import Chat
 from symphony_fl.serving.answer_reader import AnswerReader
 from symphony_fl.serving.completions import Job, complete_jobs
-from symphony_fl.serving.tools.answers import prepare_turn, require_calls
+from symphony_fl.serving.tools.answers import answer_turn
 from symphony_fl.society.calibration import calibrated
 
 MAX_BATCH = 16  # questions that are generated together
@@ -74,7 +74,7 @@ class Responder:
         payloads: list[bytes | None] = [None] * len(orders)
         for index, order in enumerate(orders):
             try:
-                prepared, guides, source = self._prepare_job(order.question)
+                prepared, guides, source = self._prepare_job(order)
             except (ConversationError, SkillError) as error:
                 logger.warning("declined a request: %s", error)
                 continue
@@ -86,7 +86,6 @@ class Responder:
         for (index, source, guides), job, reply in zip(
             details, jobs, complete_jobs(self.policy, jobs), strict=True
         ):
-            reply = require_calls(self.policy, job, reply)
             if reply is None:
                 continue
             if guides and reply.completions:
@@ -98,8 +97,9 @@ class Responder:
             payloads[index] = reply.to_bytes(orders[index].question)
         return payloads
 
-    def _prepare_job(self, asked: Question) -> tuple[Job | Reply | None, Sequence[Record], str]:
-        """Return a question's job, a reply that rejects it or None to decline, and the rest of `_prepare_task`."""
+    def _prepare_job(self, order: Order) -> tuple[Job | Reply | None, Sequence[Record], str]:
+        """Return a question's job, its reply if it has tools, or None to decline, and the rest of `_prepare_task`."""
+        asked = order.question
         if asked.skill not in self.skills:
             return None, (), ""
         chat = asked.chat or Chat()
@@ -107,7 +107,11 @@ class Responder:
         skill = get_skill(asked.skill)
         limit = max(self.recipe.learner.max_new_tokens, skill.max_new_tokens)
         if chat.tools is not None:
-            return prepare_turn(self.policy, form, skill, chat, limit), (), ""
+            return (
+                answer_turn(self.policy, form, skill, chat, limit, order.deadline, order.report_draft),
+                (),
+                "",
+            )
         task, guides, source = self._prepare_task(asked)
         if task is None:
             return None, (), ""

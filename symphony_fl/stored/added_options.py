@@ -167,6 +167,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
         "warm_start_tools": "own",
         "public": False,
         "label_map": [],
+        "checks": False,
     },
 }
 

@@ -1,4 +1,4 @@
-"""The dates and times that an English message states, against which a model's arguments are checked.
+"""The dates, times and numbers that an English message states, against which a model's arguments are checked.
 
 Two libraries know the language: chrono-python reports which fields a text states, and puckling, a port of
 Duckling, adds "the 9th", offsets and spoken times. This module merges their mentions and derives the other
@@ -17,6 +17,7 @@ import datetime
 import logging
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import cache, lru_cache
 from typing import Any, NamedTuple
 
@@ -55,6 +56,19 @@ def find_times(text: str) -> list[list[datetime.time]]:
     day it means, both are readings, daytime first. "In two hours" and "evening" are not times.
     """
     return [list(mention.readings) for mention in _times(_head(text))]
+
+
+@lru_cache(maxsize=_CACHED_TEXTS)
+def find_numbers(text: str) -> list[tuple[str, float]]:
+    """Return the spelling and the value of each number in the first `MAX_CHARACTERS` of `text`."""
+    import puckling
+
+    context = puckling.Context(_ANY_DAY.replace(tzinfo=datetime.UTC), puckling.Locale(puckling.Lang.EN))
+    options = puckling.Options(parse_timeout_ms=None, max_tokens=_MAX_TOKENS)
+    with suppress(OverflowError, ValueError):  # a number of hundreds of digits
+        entities: Any = puckling.parse(_head(text), context, options, dims=("numeral",))
+        return [(entity.body, float(entity.value.value)) for entity in entities]
+    return []
 
 
 def _head(text: str) -> str:
@@ -184,7 +198,8 @@ def _shifted(text: str, mention: _Mention[datetime.date]) -> Iterator[_Mention[d
 
     before = text[max(0, mention.start - 40) : mention.start]
     for result in chrono_python.parse(f"{before}now", _midnight(mention.readings[0])):
-        if result.index < len(before) < result.index + len(result.text):
+        is_range = hasattr(result, "end")
+        if result.index < len(before) < result.index + len(result.text) and not is_range:
             # The date itself stays a reading, for "out for 3 days from today".
             readings = dict.fromkeys((result.moment.datetime().date(), *mention.readings))
             yield mention._replace(readings=tuple(readings))

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import nullcontext
 from copy import deepcopy
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from symphony_fl.storage.transcripts import Step, format_transcript
+from symphony_fl.tools.messages import Message
 from symphony_fl.tools.permissions import Access
 from symphony_fl.tools.seeding import call_seeded, restore_generators
 from symphony_fl.tools.tool import NOT_EXECUTED, ServerError, ToolkitError
@@ -18,6 +19,7 @@ from symphony_fl.tools.worker import TimeLimitError, run_calls
 
 if TYPE_CHECKING:
     from symphony_fl.learning.prompts.prompt import Prompt
+    from symphony_fl.tools.conversation import Conversation
     from symphony_fl.tools.formats import ToolFormat, Turn
     from symphony_fl.tools.short_calls import Call
 
@@ -70,6 +72,8 @@ class Scenario:
     needs_reply : the reply may be judged, so the model may write it after the environment is done.
     last_turn : the turn, from 1, whose results end the episode; 0 for none.
     brief_from : the turn, from 1, from which a reply stops after `BRIEF_TOKENS`, since it is not judged; 0 for none.
+    earlier : the prompt's messages, if a conversation can continue them.
+    converse : returns the conversation with further messages. With it, greedy turns are checked (`turn_writer.py`).
     """
 
     load: Callable[[], Toolkit]
@@ -88,6 +92,8 @@ class Scenario:
     needs_reply: bool = True
     last_turn: int = 0
     brief_from: int = 0
+    earlier: Sequence[Message] = ()
+    converse: Callable[[Sequence[Message]], Conversation] | None = None
 
 
 class Episode:
@@ -99,6 +105,8 @@ class Episode:
     ids, sampled, logprobs : for each token after the prompt: its id, whether the model wrote it, and its
         log-probability (0 if not).
     messages : the turns and results, as TRL's reward functions receive them.
+    history : the same as `Message`s. A call without a result has `HELD` instead.
+    confidence : that of the least certain checked turn, if any.
     servers : the MCP servers in this episode's state, by name.
     ending : "reply", "done", "held", one of `ENDINGS`, or empty while the episode lasts.
     held : the calls of a request's last turn that were not executed.
@@ -130,6 +138,8 @@ class Episode:
         self.sampled: list[bool] = []
         self.logprobs: list[float] = []
         self.messages: list[dict[str, Any]] = []
+        self.history: list[Message] = []
+        self.confidence: float | None = None
         shown = scenario.format.escape(self.opening).strip()  # a request replaces a generated task's text
         self.steps: list[Step] = [("user", shown)] if shown and shown in self.prompt else []
         self.ending = ""
@@ -156,6 +166,7 @@ class Episode:
         self.messages.append(
             {"role": "assistant", "content": turn.text} | ({"tool_calls": calls} if calls else {})
         )
+        self.history.append(Message("assistant", turn.text, turn.calls, [HELD] * len(turn.calls)))
         is_call = bool(turn.calls or turn.problem)
         self.steps.append(
             ("call" if is_call else "reply", "\n".join(map(format_call, turn.calls)) or turn.text)
@@ -220,6 +231,7 @@ class Episode:
         """Show the model the user's next message, unless the episode would reach `limit` tokens."""
         text = self._follow_ups.pop(0)
         self.steps.append(("user", text))
+        self.history.append(Message("user", text))
         self._show(self.scenario.format.encode_follow_up(text), [{"role": "user", "content": text}], limit)
 
     def add_results(self, results: Sequence[tuple[str, Any]], limit: int) -> None:
@@ -233,6 +245,9 @@ class Episode:
             return
         texts = [(name, self._describe_result(result)) for name, result in results]
         self.steps += [("result", text) for _, text in texts]
+        last = self.history[-1]
+        known = [text for _, text in texts][: len(last.calls)]
+        self.history[-1] = replace(last, results=[*known, *last.results[len(known) :]])
         if self.held:
             return
         messages = [{"role": "tool", "name": name, "content": text} for name, text in texts]

@@ -18,7 +18,7 @@ import re
 from collections.abc import Iterator, Sequence
 from functools import cache, lru_cache
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
 import numpy as np
@@ -27,7 +27,7 @@ from symphony_fl.learning.model.modules.hub import NotDownloaded
 
 if TYPE_CHECKING:
     from symphony_fl.learning.model.encoder import SentenceEncoder
-    from symphony_fl.tools.short_calls import Call
+    from symphony_fl.tools.messages import Message
     from symphony_fl.tools.tool import Signature
 
 MAX_CHARACTERS = 400  # of an encoded text
@@ -59,19 +59,6 @@ _WORD_BOUNDARY = re.compile(r"_+|(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z]{
 _WORD = re.compile(r"[^\W\d_]+")
 
 
-class Message(Protocol):
-    """The fields of `conversation.Message`. That module imports this one, so it cannot be imported here."""
-
-    @property
-    def role(self) -> str: ...
-    @property
-    def text(self) -> str: ...
-    @property
-    def calls(self) -> Sequence[Call]: ...
-    @property
-    def results(self) -> Sequence[str]: ...
-
-
 def select_tools(tools: Sequence[Signature], messages: Sequence[Message], count: int) -> list[Signature]:
     """Return at most `count` tools for the assistant's next turn, in the catalogue's order.
 
@@ -90,13 +77,20 @@ def select_tools(tools: Sequence[Signature], messages: Sequence[Message], count:
     if count < 1:
         raise ValueError(f"count = {count}: must be at least 1")
     indices = {tool["name"]: index for index, tool in enumerate(tools)}
-    catalogue = _index_catalogue(tuple(map(_describe_tool, tools)))
-    probabilities = _estimate_probabilities(catalogue, indices, messages)
+    probabilities = weigh_tools(tools, messages)
     called = _find_current_calls(indices, messages, count)
     probabilities[called] = -1
     best = np.argsort(-probabilities, kind="stable")[: count - len(called)]
     likely = best[probabilities[best] >= MIN_RELATIVE_PROBABILITY * probabilities.max()]
     return [tools[index] for index in sorted([*called, *likely])]
+
+
+def weigh_tools(tools: Sequence[Signature], messages: Sequence[Message]) -> np.ndarray:
+    """Return the probability [N] that the assistant's next turn needs each tool."""
+    catalogue = _index_catalogue(tuple(map(_describe_tool, tools)))
+    return _estimate_probabilities(
+        catalogue, {tool["name"]: index for index, tool in enumerate(tools)}, messages
+    )
 
 
 class _Catalogue:

@@ -51,7 +51,7 @@ from symphony_fl.tools.worker import TimeLimitError, Worker, get_worker, run_cal
 logger = logging.getLogger(__name__)
 
 ROUTE = "environment"  # the column that selects among several environments
-MAX_TOOLS = 64
+MAX_TOOLS = 1024
 SETUP_SECONDS = 120.0  # at least, for a constructor, `reset` and `get_reward`
 
 
@@ -90,6 +90,7 @@ class Toolkit:
         self._idle: dict[str, list[Any]] = defaultdict(list)
         self._busy: list[tuple[str, Any]] = []
         self._holders: list[Any] = []  # the batch's instances of the classes in `tools`
+        self._kept: dict[type, Any] | None = None  # those of a conversation
         self._schemas: dict[type, dict[str, FunctionSchema]] = {}
         self._worker = get_worker()
         self._process = os.getpid()
@@ -142,6 +143,10 @@ class Toolkit:
         self._busy.append((name, instance))
         return instance
 
+    def keep_objects(self) -> None:
+        """Let all episodes until `close` share one instance of each class in `tools`, as a conversation needs."""
+        self._kept = {}
+
     def release_instances(self) -> None:
         """End the last batch. An instance that can be closed is closed, and any other is reused."""
         for server in self.servers:
@@ -164,6 +169,8 @@ class Toolkit:
         """Release all resources. Later episodes acquire them again."""
         if os.getpid() != self._process:  # a forked child owns none of them
             return
+        self._holders += (self._kept or {}).values()
+        self._kept = None
         self.release_instances()
         for server in self.servers:
             server.close()
@@ -221,8 +228,14 @@ class Toolkit:
         """Return a tool, or those of a class's new instance."""
         if isinstance(member, Tool):
             return [member]
-        holder = self._set_up(f"{member.__name__}()", member, SETUP_SECONDS)
-        self._holders.append(holder)
+        if self._kept is not None and member in self._kept:
+            holder = self._kept[member]
+        else:
+            holder = self._set_up(f"{member.__name__}()", member, SETUP_SECONDS)
+            if self._kept is None:
+                self._holders.append(holder)
+            else:
+                self._kept[member] = holder
         return [convert_tool_object(holder)] if is_tool_object(holder) else self._bind_methods(holder)
 
     def list_names(self, access: Access) -> list[str]:

@@ -150,7 +150,7 @@ def train(
     recipe = plan_training(request, report)
     directory = directory or new_run_folder(recipe)
     report(f"recipe saved to {save_recipe(recipe, directory)}")
-    return run(recipe, in_process=in_process, folder=directory, progress=progress)
+    return run(recipe, in_process=in_process or not recipe.rounds, folder=directory, progress=progress)
 
 
 def _make_inputs_folder() -> Path:

@@ -101,7 +101,8 @@ class Arguments:
         """Return the recipe's values before the data is read."""
         request = self.request
         options = self.source.prepare_options(self.options, self.earlier)
-        base = build_defaults(request.model, request.agents, options, self.source.rounds)
+        agents = 1 if request.agents is None and "rounds=0" in self.overrides else request.agents
+        base = build_defaults(request.model, agents, options, self.source.rounds)
         if request.other_models:
             base["cohorts"] = {"models": [{"name": other} for other in request.other_models]}
         if (start := self.start) is not None:

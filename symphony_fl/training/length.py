@@ -121,6 +121,8 @@ def describe_length(recipe: Recipe, durations: Durations, *, is_sample: bool = F
     """
     if recipe.open_ended:
         return f"open-ended, about {duration(durations.round)} per round"
+    if not recipe.rounds:
+        return "no rounds; the run keeps its start"
     sizes = count_rows(recipe)
     draws = recipe.rounds * count_draws(recipe)
     total = duration(durations.estimate_total(recipe.rounds, recipe.tasks.validate_every))

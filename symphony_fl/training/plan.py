@@ -88,7 +88,7 @@ def _plan_run(arguments: Arguments, location: Values, report: Report, *, is_coho
     if location and not request.on_devices:
         check_recipe(recipe)
     remarks = describe_models(recipe) + describe_privacy(recipe, on_devices=request.on_devices)
-    if not recipe.open_ended:
+    if recipe.rounds and not recipe.open_ended:
         remarks += length.list_remarks()
     remarks += describe_assumed_weights(recipe)
     remarks += [f"note: {note}" for note in notes]

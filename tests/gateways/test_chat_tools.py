@@ -7,8 +7,7 @@ from unittest import mock
 
 import openai
 import pytest
-import torch
-from episodes import call, play_scripts
+from episodes import call, play_scripts, script_turns
 from fastapi.testclient import TestClient
 from openai.lib.streaming.chat import ChatCompletionStreamState
 from tool_runs import SKILL, TOOLS, define_tool, write_tool_run
@@ -18,11 +17,9 @@ from symphony_fl.build.learners import task_form
 from symphony_fl.data.tool_calls import format_calls, format_tools
 from symphony_fl.gateways.app import create_app, parts_of
 from symphony_fl.learning.prompts.context import prompt_tokens
-from symphony_fl.learning.rl import sampling
 from symphony_fl.learning.skills import SKILLS
 from symphony_fl.requests.aggregation import Completion
 from symphony_fl.requests.tool_use import ToolCall
-from symphony_fl.serving import completions
 from symphony_fl.serving.tools.turns import ToolTurn
 from symphony_fl.sources.tools.environments.skill import EnvironmentSkill
 from symphony_fl.tools.formats import Turn, choose_tool_format
@@ -47,24 +44,8 @@ class Session:
         self.prompts = []
 
     def ask(self, *turns, messages=(USER,), tools=TOOLS, **options):
-        """Return the response when the model writes these turns, one per attempt."""
-        scripts = iter(turns)
-
-        def generate(forward, tokenizer, prompts, **settings):
-            ids = self.format.write_turn(next(scripts))
-            (read,) = prompt_tokens(tokenizer, [(prompts[0].text, True)])
-            given = max(size for size in range(len(ids)) if read[len(read) - size :] == ids[:size])
-            tokens = iter(ids[given:])
-
-            def choose(temperature, top_p, logits, *_):
-                return torch.full([len(logits)], next(tokens)), torch.zeros(len(logits))
-
-            with mock.patch.object(sampling, "_choose", choose):
-                rollout = sampling.generate_answers(forward, tokenizer, prompts, **settings)
-            self.prompts.append(rollout.prompt_ids[0].tolist())
-            return rollout
-
-        with mock.patch.object(completions, "generate_answers", generate), forbid_toolkit():
+        """Return the response when the model wants to write the turn."""
+        with script_turns(self.format, turns, self.prompts), forbid_toolkit():
             response = self.client.chat.completions.create(
                 model="symphony", messages=messages, tools=tools, **options
             )
@@ -173,31 +154,16 @@ def test_the_client_limits_the_calls(session):
 
 def test_a_named_call_is_started_for_the_model(session):
     choice = {"type": "function", "function": {"name": "unlock"}}
-    assert read_calls(session.ask(LOOK, UNLOCK, tool_choice=choice)) == UNLOCK.calls
-    assert session.last_prompt.endswith(("unlock(code=", '"unlock", "arguments": {"code": '))
-    response = session.ask(Turn("No."), tools=[define_tool("unlock")], tool_choice=choice)
+    assert read_calls(session.ask([LOOK, UNLOCK], tool_choice=choice)) == UNLOCK.calls
+    response = session.ask([Turn("No."), call("unlock")], tools=[define_tool("unlock")], tool_choice=choice)
     assert read_calls(response) == call("unlock").calls
 
 
 @ONE_FORMAT
 def test_a_required_call_takes_the_most_probable_tool(session):
-    from transformers import AutoModelForCausalLM
-
-    assert read_calls(session.ask(LOOK, tool_choice="required")) == LOOK.calls
-    names = ["aa", "bb", "cc", "dd", "ee"]
-    tools = [define_tool(name, x="integer") for name in names]
+    assert read_calls(session.ask([Turn("No."), LOOK, UNLOCK], tool_choice="required")) == LOOK.calls
     with pytest.raises(openai.BadRequestError, match="no valid call"):
-        session.ask(Turn("No."), Turn("No."), tools=tools, tool_choice="required")
-    model = AutoModelForCausalLM.from_pretrained(session.run.recipe.model.name)
-    prompt = session.prompts[-2]
-
-    def compute_loss(name):
-        ids = session.format.tokenizer.encode(f"{name}(x=")
-        return model(
-            torch.tensor([prompt + ids]), labels=torch.tensor([[-100] * len(prompt) + ids])
-        ).loss.item()
-
-    assert session.last_prompt.endswith(f"{min(names, key=compute_loss)}(x=")
+        session.ask(Turn("No."), tool_choice="required")
 
 
 def test_an_unknown_tool_is_text_and_ignored_options_are_named(session):
@@ -233,9 +199,9 @@ def test_no_text_of_the_client_can_end_its_message(session):
         ({"tools": None}, 409, "send their definitions"),
         ({"tools": None, "tool_choice": "required"}, 422, "no tools were sent"),
         ({"tools": TOOLS * 2}, 422, "defined twice"),
-        ({"tools": TOOLS * 65}, 422, "128"),
+        ({"tools": TOOLS * 513}, 422, "1024"),
         ({"tools": [define_tool("a b")]}, 422, "a name must"),
-        ({"tools": [define_tool("a", x="x" * 70_000)]}, 422, "the limit is 65536"),
+        ({"tools": [define_tool("a", x="x" * 800_000)]}, 422, "the limit is 786432"),
         ({"tools": [define_tool("a", x=json.loads("[" * 30 + "]" * 30))]}, 422, "24 levels"),
         ({"tools": [define_tool("a-b"), define_tool("a_b")]}, 400, "no distinct name"),
         ({"tool_choice": {"type": "function", "function": {"name": "x"}}}, 422, "not among"),

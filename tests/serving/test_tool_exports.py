@@ -20,7 +20,7 @@ from symphony_fl.serving.card_code import describe_skill
 from symphony_fl.serving.export import ExportForm, export
 from symphony_fl.serving.portable import add_legacy_config
 from symphony_fl.serving.tools.ollama import translate_tools
-from symphony_fl.serving.tools.prompts import build_prompt
+from symphony_fl.serving.tools.prompts import build_conversation
 
 
 @pytest.fixture(autouse=True)
@@ -107,5 +107,5 @@ def test_ollama_renders_the_gateways_prompts(tmp_path):
         response = httpx.post(f"http://{OLLAMA_ADDRESS}/api/chat", json=body, trust_env=False, timeout=60)
     assert response.is_success, response.text
     use = ToolUse(tuple(turns), tuple(tool["function"] for tool in TOOLS))
-    prompt = build_prompt(base, task_form(run.recipe), SKILLS[SKILL], use)
+    prompt = build_conversation(base, task_form(run.recipe), SKILLS[SKILL], use)
     assert response.json()["_debug_info"]["rendered_template"] == prompt.format.tokenizer.decode(prompt.ids)

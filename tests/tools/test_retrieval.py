@@ -13,7 +13,7 @@ from pretrained import encoder_or_skip
 
 from symphony_fl.learning.model.modules.hub import NotDownloaded
 from symphony_fl.tools import retrieval
-from symphony_fl.tools.conversation import Message
+from symphony_fl.tools.messages import Message
 from symphony_fl.tools.retrieval import select_tools
 from symphony_fl.tools.tool import Signature
 

@@ -15,6 +15,7 @@ replacing an adapter is one copy.
 from __future__ import annotations
 
 import gc
+import hashlib
 import logging
 import math
 from collections.abc import Iterator, Sequence
@@ -28,7 +29,7 @@ import torch
 
 from symphony_fl.exchange.flat import Layout
 from symphony_fl.learning.model.base_model import Base, load_base, release_bases
-from symphony_fl.learning.model.forward import Forward, LlamaForward
+from symphony_fl.learning.model.forward import BudgetedForward, KeptSequence, LlamaForward
 from symphony_fl.learning.model.heap import release_free_pages
 from symphony_fl.learning.model.layer_adapters import (
     AdapterSettings,
@@ -51,6 +52,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
+KEPT_ADAPTERS = 2  # whose last sequence stays cached
 _STREAM = 0x41  # separates the adapter's random stream from others drawn from the same seed
 
 
@@ -101,6 +103,7 @@ class Policy:
         self._adapters: dict[str, LayerAdapter] | None = None
         self._modules: PeftModel | None = None
         self._adapter_is_on = True
+        self._kept: dict[object, KeptSequence] = {}
         self._observer: Observer | None = None
         self._shared_prefix: SharedPrefix | None = None
         with torch.random.fork_rng(devices=[]):  # A is drawn from the global generator
@@ -144,7 +147,7 @@ class Policy:
                 install(self._modules, self._adapters)
         return self._modules
 
-    def forward(self, *, train: bool, common_start: int = 0) -> Forward:
+    def forward(self, *, train: bool, common_start: int = 0) -> BudgetedForward:
         """Return the forward pass with the current adapter. Call this again after the adapter changes.
 
         ``train`` enables the adapter's dropout. The base model's stays off, as it is during sampling.
@@ -152,6 +155,19 @@ class Policy:
         reuse the batch's prefix instead of reading a longer one of their own.
         """
         self._check_views()
+        forward = self._build_forward(train, common_start)
+        forward.recall = self._recall_sequence
+        return forward
+
+    def _recall_sequence(self) -> KeptSequence:
+        """Return what was read with the current adapter, if that is one of the last `KEPT_ADAPTERS`."""
+        key = hashlib.sha256(self.get()).digest(), self._adapter_is_on, self._frozen_seed
+        kept = self._kept[key] = self._kept.pop(key, KeptSequence())
+        for stale in list(self._kept)[:-KEPT_ADAPTERS]:
+            del self._kept[stale]
+        return kept
+
+    def _build_forward(self, train: bool, common_start: int) -> BudgetedForward:
         if self._adapters is not None:
             assert self.base.weights is not None
             adapters = factors(self._adapters, self._settings) if self._adapter_is_on else {}
@@ -209,15 +225,15 @@ class Policy:
     @contextmanager
     def without_adapter(self) -> Iterator[None]:
         """Disable the adapter inside the context, so that `forward` returns the base model's pass."""
-        if self._adapters is None:
-            from symphony_fl.learning.model.modules.peft_adapters import adapter_off
-
-            with adapter_off(self.model):
-                yield
-            return
         self._adapter_is_on = False
         try:
-            yield
+            if self._adapters is None:
+                from symphony_fl.learning.model.modules.peft_adapters import adapter_off
+
+                with adapter_off(self.model):
+                    yield
+            else:
+                yield
         finally:
             self._adapter_is_on = True
 

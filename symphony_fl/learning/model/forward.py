@@ -6,11 +6,11 @@ The implementation on transformers' modules is in `modules/module_forward.py`.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Protocol
+from typing import Any, Protocol
 
 import torch
 
@@ -71,6 +71,19 @@ class Forward(Protocol):
         ...
 
 
+@dataclass
+class KeptSequence:
+    """The last sequence that `sequence_reader.py` has read with one adapter, and the `pieces` at its start, if any.
+
+    `sources` holds the keys and values of the sequences from which recent pieces were taken.
+    """
+
+    ids: list[int] = field(default_factory=list)
+    cache: Any = None
+    pieces: list[tuple[tuple[int, ...], int, int]] = field(default_factory=list)
+    sources: dict[tuple[int, ...], torch.Tensor] = field(default_factory=dict)
+
+
 class BudgetedForward(Forward, ABC):
     """A forward pass that can run within a memory budget. Any other `Forward` reads each batch whole.
 
@@ -80,12 +93,14 @@ class BudgetedForward(Forward, ABC):
     trains_head : whether the output layer has trained parameters.
     reads_trees : whether `read_rows` takes a boolean mask [B, 1, n, n] of the tokens that each token attends to.
     shares_cache : whether the cache stores the common start of its rows once.
+    recall : returns what earlier passes with the same adapter have kept.
     """
 
     forks_cache: bool = True
     reads_trees: bool = False
     shares_cache: bool = False
     trains_head: bool
+    recall: Callable[[], KeptSequence] = KeptSequence
 
     @cached_property
     def shape(self) -> ModelShape:
@@ -105,6 +120,10 @@ class BudgetedForward(Forward, ABC):
     @abstractmethod
     def project(self, states: torch.Tensor) -> torch.Tensor:
         """Return float32 logits [..., V] of this pass's states [..., hidden]."""
+
+    @abstractmethod
+    def crop_cache(self, cache: Any, length: int) -> None:
+        """Keep the first `length` tokens of a cache with one row. It needs ``allows_gaps``."""
 
     def pack_weights(self) -> AbstractContextManager[None]:
         """Return a context for faster CPU decoding with FBGEMM's packed float16 weights. It disables gradients."""
@@ -164,6 +183,9 @@ class LlamaForward(BudgetedForward):
 
     def project(self, states: torch.Tensor) -> torch.Tensor:
         return self.llama.project(states)
+
+    def crop_cache(self, cache: KeyValues, length: int) -> None:
+        cache.crop(length)
 
     def new_cache(self) -> KeyValues:
         """Create an empty cache. For a wide model, it stores a prompt once for all rows that continue it."""

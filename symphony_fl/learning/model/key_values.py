@@ -23,6 +23,10 @@ class KeyValues:
         for index, (keys, values) in enumerate(self.layers):  # one layer at a time, to bound the peak
             self.layers[index] = keys.index_select(0, rows), values.index_select(0, rows)
 
+    def crop(self, length: int) -> None:
+        """Keep the first `length` tokens."""
+        self.layers = [(keys[:, :, :length], values[:, :, :length]) for keys, values in self.layers]
+
     def append(
         self, layer: int, keys: torch.Tensor, values: torch.Tensor
     ) -> tuple[torch.Tensor, torch.Tensor]:

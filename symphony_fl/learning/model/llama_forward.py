@@ -49,6 +49,7 @@ from symphony_fl.learning.model.prefix_cache import (
 )
 
 SHORT_BLOCK = 256  # queries
+FEW_TOKENS = 48  # whose attention is faster if the heads of a group read their keys together
 
 
 class Multipliers(NamedTuple):
@@ -418,6 +419,12 @@ def _apply_rotary(x: torch.Tensor, rotation: tuple[torch.Tensor, torch.Tensor]) 
     return torch.addcmul(x * cos, x.roll(x.shape[-1] // 2, dims=-1), sin)
 
 
+def shift_keys(llama: Llama, keys: torch.Tensor, offsets: torch.Tensor) -> torch.Tensor:
+    """Return cached keys [..., n, D] as if each token's position were larger by its offset [n]."""
+    cos, sin = (one[0, :, 0] / llama.attention_scaling for one in _compute_rotary(llama, offsets[None]))
+    return _apply_rotary(keys, (cos, sin))
+
+
 def _build_attention_bias(mask: torch.Tensor, new: int) -> torch.Tensor:
     """Return the additive attention mask [B, 1, 1, n, L].
 
@@ -464,6 +471,9 @@ def _compute_attention(
         mixed = cache.attend(layer_index, queries, bias)
     elif llama.is_wide and new == 1:
         mixed = scaled_dot_product_attention(queries, keys, values, bias[:, 0])
+    elif llama.is_wide and new <= FEW_TOKENS and not torch.is_grad_enabled():
+        grouped = bias[:, 0].repeat(1, 1, heads // kv_heads, 1)
+        mixed = scaled_dot_product_attention(queries, keys, values, grouped)
     elif llama.is_wide:
         mixed = _attend_in_blocks(rotated_queries, keys, values, bias[:, 0], llama)
     else:

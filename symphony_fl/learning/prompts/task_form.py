@@ -161,7 +161,7 @@ class TaskForm:
         )
         special = _list_special(base)  # only the template may end a message and begin another
         messages = [one | {"content": with_plain_text(one["content"], special)} for one in messages]
-        if tools:  # they and the calls are text too
+        if tools and any(map(str([messages, tools]).__contains__, special)):  # tools and calls are text too
             messages, tools = _escape_texts([messages, tools], special)
         if messages[0]["role"] == "system" and not self._supports_system(base, messages):
             messages = _merge_system(messages)

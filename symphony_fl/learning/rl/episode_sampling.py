@@ -2,7 +2,7 @@
 
 All episodes write a turn, then their tools run, and then the model reads the results. Episodes with the same tokens so
 far share a row of the cache. One that waits for the others reads padding, which leaves a gap in its row.
-Models that cannot skip gaps read their episodes again at each turn.
+Models that cannot skip gaps read their episodes again at each turn. Checked episodes are played one by one instead.
 
 Shapes: B episodes, S distinct ones, T tokens after the prompt, V vocabulary.
 """
@@ -15,11 +15,13 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 import torch
 
 from symphony_fl.learning.model.forward import Forward
+from symphony_fl.learning.model.sequence_reader import SequenceReader
 from symphony_fl.learning.model.tokenizer import left_padded
 from symphony_fl.learning.rl.host_reads import read_tokens
 from symphony_fl.learning.rl.shared_prompts import read_prompts
 from symphony_fl.learning.skipped import LogitsNotFinite
 from symphony_fl.tools.episode import Episode, answer_calls, end_detours
+from symphony_fl.tools.turn_writer import Decoding, TurnWriter
 
 Choose = Callable[..., tuple[torch.Tensor, torch.Tensor]]
 """Maps logits [B, V], uniform draws [B] and optionally given tokens by row to tokens and their log-probabilities."""
@@ -136,6 +138,31 @@ def play_episodes(
         unread = {
             row: episode.ids[lengths[row] - 1 :] for row, episode in active.items() if not episode.ending
         }
+
+
+def play_checked(
+    reader: SequenceReader, episode: Episode, limit: int, ends: Collection[int], is_late: Callable[[], bool]
+) -> None:
+    """Play one episode greedily with checked turns, within `limit` tokens and the model's context."""
+    assert episode.scenario.converse is not None
+    while not episode.ending:
+        conversation = episode.scenario.converse(episode.history)
+        room = limit - len(episode.ids)
+        if reader.context is not None:
+            room = min(room, reader.context - len(conversation.ids))
+        if room < 1:
+            episode.end("tokens")
+            return
+        tokens = min(room, episode.limits.turn_tokens)
+        decoding = Decoding(tokens, ends, observe=lambda ids: episode.can_stop_reply(ids) or is_late())
+        ids, confidence = TurnWriter(reader, conversation, decoding).write_checked()
+        episode.confidence = min(confidence, 1.0 if episode.confidence is None else episode.confidence)
+        ending = ""
+        if not (ids[-1] in ends or episode.can_stop_reply(ids)):
+            ending = "turn_tokens" if len(ids) == episode.limits.turn_tokens else "tokens"
+        turn = episode.add_turn(ids, [0.0] * len(ids), ending)
+        if not episode.ending:
+            answer_calls({episode: turn}, limit)
 
 
 def _measure_width(episodes: Collection[Episode]) -> int:

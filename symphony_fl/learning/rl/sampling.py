@@ -16,7 +16,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import accumulate, pairwise
@@ -31,13 +31,14 @@ from symphony_fl.learning.model.forward import (
     Forward,
 )
 from symphony_fl.learning.model.forward_choice import forward_of
+from symphony_fl.learning.model.sequence_reader import SequenceReader
 from symphony_fl.learning.model.tokenizer import Tokenizer, left_padded
 from symphony_fl.learning.prompts.context import prompt_tokens, readable
 from symphony_fl.learning.prompts.prompt import Prompt, as_prompt, task_prompt
 from symphony_fl.learning.prompts.stop_strings import StopStrings, completion_texts
 from symphony_fl.learning.report import find_truncated
 from symphony_fl.learning.rl.beam_search import Search, run_searches, score_answers
-from symphony_fl.learning.rl.episode_sampling import Choose, play_episodes
+from symphony_fl.learning.rl.episode_sampling import Choose, play_checked, play_episodes
 from symphony_fl.learning.rl.inverse_cdf import draw_tokens, to_fixed_point
 from symphony_fl.learning.rl.micro_batches import (
     Tokens,
@@ -125,9 +126,11 @@ class Rollout:
         return [ids[:length] for ids, length in zip(self.completion_ids.tolist(), lengths, strict=True)]
 
     def confidences(self) -> list[float]:
-        """Return each completion's confidence: its `support`, or the geometric mean probability of its tokens."""
+        """Return each completion's confidence: that of its vote or its checks, or its tokens' geometric mean."""
+        checked = {row: one.confidence for row, one in enumerate(self.episodes) if one.confidence is not None}
+        known = self.support | checked
         mean_B = self.logprobs.sum(1) / self.sampled_mask.sum(1)
-        return [self.support.get(row, min(1.0, mean)) for row, mean in enumerate(mean_B.exp().tolist())]
+        return [known.get(row, min(1.0, mean)) for row, mean in enumerate(mean_B.exp().tolist())]
 
 
 def generate(
@@ -172,8 +175,11 @@ def generate(
             forward.device
         )
         choose = partial(_choose, temperature, top_p)
-        if parsed_prompts[0].scenario:
-            return _play(forward, tokenizer, parsed_prompts, uniforms_BT, choose, end_ids, observe)
+        if scenario := parsed_prompts[0].scenario:
+            is_checked = bool(scenario.converse) and not temperature
+            return _play(
+                forward, tokenizer, parsed_prompts, uniforms_BT, choose, end_ids, observe, is_checked
+            )
         prompt_ids, prompt_mask, source_B = encode_prompts(tokenizer, parsed_prompts, forward.device)
         ends = torch.tensor([tokenizer.eos_token_id, *end_ids])
         _check_length(prompt_ids.shape[1], max_new_tokens, forward.context)
@@ -181,7 +187,7 @@ def generate(
         mask = torch.zeros_like(ids)
         logprobs = torch.zeros_like(ids, dtype=torch.float32)
         tokens = Tokens(prompt_ids[source_B], prompt_mask[source_B], ids, torch.ones_like(ids))
-        with _pack_weights(forward, tokens):
+        with _pack_weights(forward, sum(tokens.widths)):
             for rows in split_rows(forward, tokens, "sample"):
                 stops = StopStrings(tokenizer, stops_B[rows])
                 ids[rows], mask[rows], logprobs[rows] = _decode(
@@ -211,6 +217,7 @@ def _play(
     choose: Choose,
     end_ids: Sequence[int],
     observe: Observer | None,
+    is_checked: bool,
 ) -> Rollout:
     """Play one episode per prompt. `observe` can end an episode, but receives no tokens."""
     episodes = start_episodes(prompts)
@@ -224,9 +231,13 @@ def _play(
     )
     _check_length(prompt_ids.shape[1], uniforms_BT.shape[1], forward.context)
     ends = {tokenizer.eos_token_id, *end_ids, *episodes[0].scenario.format.end_ids}
+    for row, episode in enumerate(episodes if is_checked else ()):
+        with open_reader(forward, len(episode.prompt_ids) + EPISODE_ROOM) as reader:
+            is_over = partial(observe, row, []) if observe else bool
+            play_checked(reader, episode, uniforms_BT.shape[1], ends, is_over)
     while rows := [row for row, episode in enumerate(episodes) if not episode.ending]:
         tokens = _reserve_room([episodes[row] for row in rows], uniforms_BT.shape[1], padding)
-        with _pack_weights(forward, tokens):
+        with _pack_weights(forward, sum(tokens.widths)):
             for part in split_rows(forward, tokens, "sample"):
                 own = rows[part]
                 batch = [episodes[row] for row in own]
@@ -307,7 +318,7 @@ def _search_candidates(
     _check_length(prompt_ids.shape[1], limit, forward.context)
     room = prompt_ids.new_ones(len(prompts), limit)
     tokens = Tokens(prompt_ids[source_B], prompt_mask[source_B], room, room)
-    with torch.no_grad(), _pack_weights(forward, tokens):
+    with torch.no_grad(), _pack_weights(forward, sum(tokens.widths)):
         run_searches(forward, searches, tokens)
     owners = [row for row, search in enumerate(searches) for _ in search.ended]
     beams = [beam for search in searches for beam in sorted(search.ended, reverse=True)]
@@ -320,9 +331,29 @@ def _search_candidates(
     return rollout, [len(search.ended) for search in searches]
 
 
-def _pack_weights(forward: Forward, tokens: Tokens) -> AbstractContextManager[None]:
+@contextmanager
+def open_reader(forward: Forward, tokens: int) -> Iterator[SequenceReader]:
+    """Yield a reader for a sequence of about this many tokens."""
+    assert isinstance(forward, BudgetedForward)
+    with torch.no_grad(), _pack_weights(forward, tokens):
+        yield SequenceReader(forward)
+
+
+def build_sampler(
+    temperature: float, top_p: float, seed: int, limit: int
+) -> Callable[[torch.Tensor, Sequence[int]], int]:
+    """Return a function that draws the token after a completion's ids from its logits [V], as `generate` does."""
+    draws_T = to_fixed_point(uniforms(1, limit, temperature, seed).numpy())[0]
+
+    def sample(logits_V: torch.Tensor, ids: Sequence[int]) -> int:
+        return int(_choose(temperature, top_p, logits_V[None], draws_T[[len(ids)]].to(logits_V.device))[0])
+
+    return sample
+
+
+def _pack_weights(forward: Forward, tokens: int) -> AbstractContextManager[None]:
     """Return a context in which decoding uses packed weights, if the memory budget has room for them."""
-    plan = prepare_plan(forward, sum(tokens.widths))
+    plan = prepare_plan(forward, tokens)
     packs = plan is not None and plan.packs_weights
     return forward.pack_weights() if packs and isinstance(forward, BudgetedForward) else nullcontext()
 

@@ -2,6 +2,6 @@
 
 prompts.py   the conversation as the tokens that training would show
 turns.py     the text and the calls in the model's tokens
-answers.py   generation, with a second attempt if a required call is missing
+answers.py   the reply to a conversation, by `tools/turn_writer.py`
 export.py    the servers under which an export calls tools; ollama.py: tools in Ollama's template
 """

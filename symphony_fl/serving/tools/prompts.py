@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
-from typing import Any
+from dataclasses import replace
+from functools import partial
 
 from symphony_fl.data.examples import Example
 from symphony_fl.data.tool_calls import CALL_START, format_calls, format_tools, split_tools
@@ -12,22 +12,14 @@ from symphony_fl.data.turns import THINK_END
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.prompts.context import prompt_tokens
 from symphony_fl.learning.prompts.markers import decode_texts
-from symphony_fl.learning.prompts.targets import close_reasoning
 from symphony_fl.learning.prompts.task_form import TaskForm
 from symphony_fl.learning.skills import Task
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.structured import find_calls
-from symphony_fl.requests.tool_use import ToolMessage, ToolUse, ToolUseError
+from symphony_fl.requests.tool_use import ToolUse, ToolUseError
+from symphony_fl.tools.conversation import MAX_SHOWN, Conversation, encode_conversation
 from symphony_fl.tools.formats import Signature, ToolFormat, Turn, choose_tool_format
-
-
-@dataclass(frozen=True)
-class ToolPrompt:
-    """A prompt's tokens, the tools that it offers, and the format of their calls."""
-
-    ids: list[int]
-    signatures: list[Signature]
-    format: ToolFormat
+from symphony_fl.tools.messages import Message, choose_today
 
 
 class RowFormat(ToolFormat):
@@ -44,72 +36,36 @@ class RowFormat(ToolFormat):
         return super().write_turn(Turn(_flatten_turn(turn)))
 
 
-def build_prompt(base: Base, form: TaskForm, skill: PromptAnswer, use: ToolUse) -> ToolPrompt:
-    """Return the prompt of the assistant's next turn. A chat template may raise anything for a client's schema."""
+def build_conversation(base: Base, form: TaskForm, skill: PromptAnswer, use: ToolUse) -> Conversation:
+    """Return the conversation before the assistant's next turn. A chat template may raise anything for a schema."""
     build = _build_episode if skill.runs_tools else _build_row
-    prompt = build(base, form, skill, use)
-    if not prompt.format.is_native:
-        _check_names(prompt.format, prompt.signatures)
-    return prompt
+    conversation = build(base, form, skill, use)
+    if not conversation.format.is_native:
+        _check_names(conversation.format, conversation.shown)
+    return conversation
 
 
-def _build_episode(base: Base, form: TaskForm, skill: PromptAnswer, use: ToolUse) -> ToolPrompt:
-    """Render the messages up to the user's first, and append the tokens of each later one, as an episode does."""
+def _build_episode(base: Base, form: TaskForm, skill: PromptAnswer, use: ToolUse) -> Conversation:
+    """Return the conversation as an episode would show it."""
+    messages = _list_messages(use)
+    first = next(index for index, message in enumerate(messages) if message.role == "user")
+    messages[first] = Message("user", PromptAnswer.request(skill, messages[first].text).prompt)
+    today = choose_today(messages) if skill.checks else None
+    tools = list(map(_complete_signature, use.offered))
+    if use.name and skill.checks and len(tools) > MAX_SHOWN:
+        tools = [tool for tool in tools if tool["name"] == use.name]
+    encode = partial(encode_conversation, base, form, today)
     tool_format = choose_tool_format(base.transformers_tokenizer(), form.thinking)
-    signatures = list(map(_complete_signature, use.offered))
-    turns = _alternate_turns(use.messages)
-    start = next(index for index, message in enumerate(turns) if message.role == "user")
-    systems = [message for message in use.messages if message.role == "system"]
-    history = [(message.role, message.text) for message in (*systems, *turns[:start])]
-    request = PromptAnswer.request(skill, turns[start].text).prompt
-    messages = form.add_context([{"role": "user", "content": request}], history)
-    tools = None
-    if signatures:
-        messages, tools = tool_format.offer_tools(messages, signatures)
-    text = form.render_messages(base, messages, tools).text
-    ids = _encode(base, text if form.thinking else close_reasoning(text))
-    for message in turns[start + 1 :]:
-        if message.role == "user":
-            ids = _join(ids, tool_format.encode_follow_up(message.text))
-        else:
-            ids += _encode_assistant(tool_format, message)
-    return ToolPrompt(ids, signatures, tool_format)
+    return Conversation(tool_format, messages, tools, encode, today, skill.checks)
 
 
-def _alternate_turns(messages: Sequence[ToolMessage]) -> list[ToolMessage]:
-    """Return the turns in an episode's order: one of the assistant after each user's message and each result."""
-    turns: list[ToolMessage] = []
-    for message in messages:
-        if message.role == "system":
-            continue
-        if turns and turns[-1].calls and message.role == "user":
-            turns.append(ToolMessage("assistant", ""))
-        if turns and turns[-1].role == message.role and not turns[-1].calls:
-            texts = filter(None, [turns.pop().text, message.text])
-            message = replace(message, text="\n\n".join(texts))
-        turns.append(message)
-    return turns
+def _list_messages(use: ToolUse) -> list[Message]:
+    return [
+        Message(one.role, one.text, [call.parse() for call in one.calls], one.results) for one in use.messages
+    ]
 
 
-def _encode_assistant(tool_format: ToolFormat, message: ToolMessage) -> list[int]:
-    """Return the tokens of an assistant's turn and of its results."""
-    calls = [_escape(tool_format, call.parse()) for call in message.calls]
-    ids = tool_format.write_turn(Turn(tool_format.escape(message.text), calls))
-    if not calls:
-        return ids
-    names = [call.name for call in message.calls]
-    results = tool_format.encode_results(list(zip(names, message.results, strict=True)))
-    return _join(ids, results)
-
-
-def _join(ids: list[int], following: list[int]) -> list[int]:
-    """Append the tokens that follow a turn. Some models end their turn with the first of them."""
-    if following[:1] == ids[-1:]:
-        return ids + following[1:]
-    return ids + following
-
-
-def _build_row(base: Base, form: TaskForm, skill: PromptAnswer, use: ToolUse) -> ToolPrompt:
+def _build_row(base: Base, form: TaskForm, skill: PromptAnswer, use: ToolUse) -> Conversation:
     """Render the conversation as a row with `messages` and `tools`."""
     messages = []
     if system := _build_row_system(form.system, use):
@@ -126,7 +82,9 @@ def _build_row(base: Base, form: TaskForm, skill: PromptAnswer, use: ToolUse) ->
     task = Task(skill.name, "", "", example=Example(0, "", tuple(messages), (), {}))
     prompt = replace(form, system="").prompt(base, task)
     tool_format = prompt.tool_format or RowFormat(tokenizer, form.thinking)
-    return ToolPrompt(_encode(base, prompt.text), list(map(_complete_signature, use.offered)), tool_format)
+    (ids,) = prompt_tokens(base.tokenizer, [(prompt.text, True)])
+    tools = list(map(_complete_signature, use.offered))
+    return Conversation(tool_format, _list_messages(use), tools, lambda messages, shown: ids)
 
 
 def _build_row_system(trained: str, use: ToolUse) -> str:
@@ -159,16 +117,3 @@ def _check_names(tool_format: ToolFormat, signatures: Sequence[Signature]) -> No
             raise ToolUseError(
                 f"this model writes calls as Python, where {signature['name']} or a parameter has no distinct name"
             )
-
-
-def _escape(tool_format: ToolFormat, value: Any) -> Any:
-    """Return a JSON value whose texts cannot end a message or pose as a call."""
-    if isinstance(value, dict):
-        return {tool_format.escape(key): _escape(tool_format, item) for key, item in value.items()}
-    if isinstance(value, list):
-        return [_escape(tool_format, item) for item in value]
-    return tool_format.escape(value) if isinstance(value, str) else value
-
-
-def _encode(base: Base, text: str) -> list[int]:
-    return prompt_tokens(base.tokenizer, [(text, True)])[0]

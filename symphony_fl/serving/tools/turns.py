@@ -13,7 +13,7 @@ from symphony_fl.learning.prompts.stop_strings import before_stop, is_stopped, t
 from symphony_fl.learning.skills.structured import find_calls
 from symphony_fl.requests.aggregation import Completion
 from symphony_fl.requests.tool_use import ToolCall, ToolUse, ToolUseError
-from symphony_fl.serving.tools.prompts import ToolPrompt
+from symphony_fl.tools.conversation import Conversation
 
 # Where a call or reasoning may begin: at a tag, JSON or a code fence, or with a first word that may be a tool's name.
 _POSSIBLE_CALL = re.compile(r"[<\[{`]|\A[\w.-]*(\(|\Z)")
@@ -21,38 +21,31 @@ _POSSIBLE_CALL = re.compile(r"[<\[{`]|\A[\w.-]*(\(|\Z)")
 
 @dataclass(frozen=True)
 class ToolTurn:
-    """A `TurnReader` for a conversation with tools. `start` holds the turn's first tokens, if they are given."""
+    """Reads the next turn of a client's conversation."""
 
-    prompt: ToolPrompt
+    conversation: Conversation
     use: ToolUse
     stop: tuple[str, ...] = ()
-    start: tuple[int, ...] = ()
 
-    @property
-    def prompt_ids(self) -> list[int]:
-        """The tokens that the model continues."""
-        return [*self.prompt.ids, *self.start]
-
-    @property
-    def end_ids(self) -> tuple[int, ...]:
-        """The tokens that end a call or a reply."""
-        return self.prompt.format.end_ids
+    def is_stopped(self, ids: Sequence[int]) -> bool:
+        """Return whether a turn has reached a stop string."""
+        return bool(self.stop) and is_stopped(
+            decode_texts(self.conversation.format.tokenizer, [ids])[0], self.stop
+        )
 
     def read_draft(self, ids: Sequence[int]) -> str:
         """Return the part of an unfinished turn that is certain to be text."""
-        if self.use.choice == "required":  # a second attempt may replace the turn
-            return ""
-        text = trim_unsettled(self.prompt.format.tokenizer.decode(ids), self.stop).lstrip()
+        text = trim_unsettled(self.conversation.format.tokenizer.decode(ids), self.stop).lstrip()
         return _POSSIBLE_CALL.split(text, maxsplit=1)[0].rstrip()
 
     def read(self, ids: Sequence[int], *, truncated: bool) -> Completion:
         """Return a turn's text and calls. A turn that is cut off, or has an invalid call, is only text."""
-        written = self._remove_stop([*self.start, *ids])
-        (whole,) = decode_texts(self.prompt.format.tokenizer, [written])
+        written = self._remove_stop(list(ids))
+        (whole,) = decode_texts(self.conversation.format.tokenizer, [written])
         text = whole.rpartition(THINK_END)[2].strip()
         if truncated or not self.use.allowed:
             return Completion(text, len(ids), truncated)
-        turn = self.prompt.format.read_turn(written, self.prompt.ids, self.prompt.signatures)
+        turn = self.conversation.format.read_turn(written, self.conversation.ids, self.conversation.shown)
         if not turn.calls:
             return Completion(text, len(ids), invalid_call=bool(turn.problem))
         try:
@@ -69,8 +62,8 @@ class ToolTurn:
 
     def _remove_stop(self, ids: list[int]) -> list[int]:
         """Return the tokens of the text before a stop string."""
-        tokenizer = self.prompt.format.tokenizer
-        if not is_stopped(decode_texts(tokenizer, [ids])[0], self.stop):
+        tokenizer = self.conversation.format.tokenizer
+        if not self.is_stopped(ids):
             return ids
         text = before_stop(tokenizer.decode(ids), self.stop)
         return list(tokenizer(text, add_special_tokens=False, split_special_tokens=False)["input_ids"])

@@ -28,7 +28,7 @@ from symphony_fl.identity.signatures import open_statement, seal_statement
 
 DIGEST_BYTES = 16
 BID_LIMIT = 256  # bytes
-PAYLOAD_LIMIT = 256 << 10  # bytes of a task or of its answer
+PAYLOAD_LIMIT = 1 << 20  # bytes of a task or of its answer
 MAX_SECONDS = 24 * 3600.0
 MAX_COST = 1e6
 _OVERHEAD = 256  # maximum bytes of an award or answer besides its payload

@@ -15,6 +15,7 @@ from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, Sta
 from symphony_fl.learning.skills.structured import find_calls
 from symphony_fl.sources.tools.drafts import DECLINE
 from symphony_fl.sources.tools.environments.tasks import read_rows
+from symphony_fl.tools.messages import read_messages, read_today
 from symphony_fl.tools.toolkit import Toolkit
 
 _CALL_NAMES = ("calls", "tool_calls", "call", "tool", "function", "answer", "answers")
@@ -75,11 +76,16 @@ def _format_answer(cell: Any, arguments: Any) -> str:
 
 
 def _check_calls(path: str, rows: RowSet, toolkit: Toolkit) -> None:
-    """Raise DataError for the first call of an unknown tool or with an unknown argument."""
+    """Raise DataError for the first row with an unknown tool or argument, or with an invalid date or history."""
     schemas = {tool["name"]: tool["parameters"] for tool in toolkit.signatures[""]}
     for index, example in enumerate(rows.examples):
+        where = f"{path}, {rows.examples.locate(index)}"
+        try:
+            read_today(example.columns)
+            read_messages(example.messages)
+        except RowError as error:
+            raise DataError(f"{where}: {error}") from None
         for call in find_calls(example.answers[0]) or ():
-            where = f"{path}, {rows.examples.locate(index)}"
             if (schema := schemas.get(call["name"])) is None:
                 raise DataError(
                     f"{where}: calls {call['name']!r:.80}; name one of {list_names(list(schemas))}, or leave it empty"

@@ -30,6 +30,7 @@ from symphony_fl.sources.tools.judge import Judge
 from symphony_fl.sources.tools.requests import read_requests
 from symphony_fl.sources.tools.survey import Survey, survey_tools
 from symphony_fl.sources.tools.trials import Trials
+from symphony_fl.tools.messages import Message
 from symphony_fl.tools.tool import Signature
 from symphony_fl.tools.toolkit import Toolkit
 
@@ -88,6 +89,10 @@ class ToolSkill(EnvironmentSkill):
         pair, side = divmod(self.agent, 2)
         random.Random(f"{self.partition.seed} {pair}").shuffle(units)
         return [name for name in self.tool_names if any(name in unit for unit in units[side::2])]
+
+    def begin_conversation(self) -> None:
+        if self.checks:
+            self.load_toolkit().keep_objects()
 
     def list_declined(self, count: int, offset: float) -> list[str]:
         """Return the kinds of those among `count` requests that need no call. `offset` in [0, 1) rounds them.
@@ -184,7 +189,16 @@ class ToolSkill(EnvironmentSkill):
         return Task(self.name, request, answer, self._find_level(draft.kind), example=example)
 
     def select_tools(self, task: Task, signatures: list[Signature]) -> list[Signature]:
-        return list(task.example.offered) if isinstance(task.example, WrittenRequest) else signatures
+        from symphony_fl.tools.conversation import retrieve_tools
+
+        if not isinstance(task.example, WrittenRequest):
+            return signatures
+        offered = task.example.offered
+        if not self.checks:
+            return list(offered)
+        names = {tool["name"] for tool in retrieve_tools(offered, [Message("user", task.prompt)])}
+        names |= {call["name"] for call in task.example.draft.chain.calls}
+        return [tool for tool in offered if tool["name"] in names]
 
     def render(self, form: TaskForm, base: Any, task: Task, history: Sequence[tuple[str, str]]) -> Prompt:
         from symphony_fl.tools.formats import Turn

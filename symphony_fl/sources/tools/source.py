@@ -31,11 +31,13 @@ from symphony_fl.sources.tools.environments.source import (
 )
 from symphony_fl.sources.tools.environments.tasks import MAX_KINDS
 from symphony_fl.sources.tools.skill import ToolSkill
+from symphony_fl.sources.tools.starter.adapter import STARTER, count_steps
 from symphony_fl.training.choices import ExplainedValues
 from symphony_fl.training.presets import select_parts
 
 if TYPE_CHECKING:
     from symphony_fl.learning.rl.grpo import TaskProposer
+    from symphony_fl.tools.formats import ToolFormat
     from symphony_fl.training.duration import Costs
 
 REQUEST_TOKENS = 14
@@ -55,6 +57,7 @@ class Tools(Environments):
         *(one for one in Environments.own_options if one not in ("env", "generated_tasks")),
         "writer",
         "cells",
+        "checks",
     )
     unused_options = (
         *Environments.unused_options,
@@ -65,6 +68,7 @@ class Tools(Environments):
         "rewards",
         "public",
     )
+    exported_options = (*Environments.exported_options, "checks")
     selfplay = "requests"
     is_generated = True
     can_validate = False
@@ -96,7 +100,8 @@ class Tools(Environments):
             values["cells"] = "invented"
         if plan.given.get("levels") != "none":
             values["kinds"] = [UNSERVED, INCOMPLETE, *skill.tool_names][:MAX_KINDS]
-        return {"rows": [values | choose_warm_start(plan, tool_format) | plan.given]}
+        values["checks"] = True
+        return {"rows": [values | _choose_start(plan, tool_format) | plan.given]}
 
     def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
         choices = select_parts("tools", "requests", "interpolation", "order")
@@ -179,7 +184,8 @@ class Tools(Environments):
                 "note: the writer's endpoint receives the tools' descriptions and values from their results"
             )
         if (test := skill.load_test()) is None:
-            report("note: the score is on the model's own requests; --test names real ones")
+            if recipe.rounds:
+                report("note: the score is on the model's own requests; --test names real ones")
             return
         declined = sum(not find_calls(one.answers[0]) for one in test.examples)
         for line in (
@@ -190,7 +196,9 @@ class Tools(Environments):
 
     def build_skill(self, recipe: Recipe, rows: RowsOptions, **fields: Any) -> EnvironmentSkill:
         shares = recipe.selfplay.model_dump(include={"unserved", "incomplete"})
-        return super().build_skill(recipe, rows, **fields, **shares, invents_cells=rows.cells == "invented")
+        return super().build_skill(
+            recipe, rows, **fields, **shares, invents_cells=rows.cells == "invented", checks=rows.checks
+        )
 
     def choose_shares(self, recipe: Recipe, skills: Sequence[Any]) -> tuple[float, float]:
         return 1.0, 1.0
@@ -249,6 +257,15 @@ TOOLS = Tools()
 
 def _build_skill(recipe: Recipe) -> ToolSkill:
     return cast(ToolSkill, build_row_skill(recipe, recipe.tasks.rows[0]))
+
+
+def _choose_start(plan: PlanContext, tool_format: ToolFormat) -> Values:
+    """Return the options of `tasks.rows` that select the starter, if the adapter can hold one."""
+    adapter = plan.recipe.adapter
+    is_declined = plan.given.get("warm_start") == 0 or plan.given.get("warm_start_tools", STARTER) != STARTER
+    if is_declined or adapter.start or adapter.kind != "lora":
+        return choose_warm_start(plan, tool_format)
+    return {"warm_start": count_steps(plan.recipe.model.name), "warm_start_tools": STARTER}
 
 
 def _count_tasks(recipe: Recipe) -> int:

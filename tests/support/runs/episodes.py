@@ -1,14 +1,17 @@
 """A small environment, and episodes whose turns are given but whose probabilities are the model's."""
 
 import json
+from contextlib import contextmanager
 from dataclasses import replace
 from unittest import mock
 
 import torch
 
 from symphony_fl.build.learners import recipe_policy, task_form
+from symphony_fl.learning.model.sequence_reader import SequenceReader
 from symphony_fl.learning.rl import sampling
 from symphony_fl.tools.formats import Turn
+from symphony_fl.tools.turn_writer import TurnWriter
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 VAULT = '''
@@ -116,3 +119,42 @@ def play_scripts(recipe, tasks, scripts, policy=None, approve=None):
     with mock.patch.multiple(sampling, play_episodes=replay, to_fixed_point=number_rows):
         options = {"max_new_tokens": recipe.learner.max_new_tokens, "temperature": 1.0, "seed": 0}
         return sampling.generate(policy.forward(train=False), policy.base.tokenizer, prompts, **options)
+
+
+@contextmanager
+def script_turns(form, turns, prompts=None, doubt=8.0):
+    """Let `TurnWriter` read a model that wants to write these turns, one after the other. The last one repeats.
+
+    An item may list alternatives, each less likely than the one before by `doubt` nats. `prompts` receives the tokens
+    before each turn.
+    """
+    remaining = list(turns)
+    wanted = []
+    start = TurnWriter.__init__
+
+    def begin(writer, reader, conversation, decoding):
+        item = remaining.pop(0) if len(remaining) > 1 else remaining[0]
+        options = item if isinstance(item, list) else [item]
+        wanted[:] = [conversation.ids + form.write_turn(turn) for turn in options]
+        start(writer, reader, conversation, decoding)  # which may narrow a large catalogue
+        wanted[:] = [writer._prompt + form.write_turn(turn) for turn in options]
+        if prompts is not None:
+            prompts.append(writer._prompt)
+
+    def predict(ids):
+        logits = torch.full([len(form.tokenizer)], -100.0)
+        logits[form.end_ids[-1]] = -90.0
+        for rank, whole in reversed(list(enumerate(wanted))):
+            if whole[: len(ids)] == ids and len(whole) > len(ids):
+                logits[whole[len(ids)]] = -doubt * rank
+        return logits
+
+    def read_states(reader, ids, count):
+        return torch.stack([predict(list(ids[:end])) for end in range(len(ids) - count + 1, len(ids) + 1)])
+
+    reading = {"read_states": read_states, "project": lambda reader, logits: logits.log_softmax(dim=1)}
+    with (
+        mock.patch.object(TurnWriter, "__init__", begin),
+        mock.patch.multiple(SequenceReader, assemble=mock.DEFAULT, **reading),
+    ):
+        yield

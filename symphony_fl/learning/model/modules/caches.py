@@ -48,6 +48,12 @@ class GrowingLayer(DynamicLayer):
         self.keys, self.values = self._storage.append(0, key_states, value_states)
         return self.keys, self.values
 
+    def keep_start(self, length: int) -> None:
+        """Keep the first `length` tokens. An empty layer stays unchanged."""
+        if self._storage.layers:
+            self._storage.crop(length)
+            self.keys, self.values = self._storage.layers[0]
+
     def batch_select_indices(self, indices: torch.Tensor) -> None:
         """Keep these batch rows, in this order, in place. An empty layer stays unchanged."""
         if self._storage.layers:

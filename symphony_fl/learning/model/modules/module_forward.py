@@ -77,6 +77,10 @@ class ModuleForward(BudgetedForward):
         """Create an empty key-value cache, or an `OpaqueCache` if the rows of the model's cache cannot be copied."""
         return create_cache(self._model) if self.forks_cache else OpaqueCache()
 
+    def crop_cache(self, cache: Any, length: int) -> None:
+        for layer in cache.layers:
+            layer.keep_start(length)
+
     def logits(
         self,
         ids: torch.Tensor,

@@ -109,6 +109,7 @@ class PromptAnswer:
     canaries: int = 0
     privacy_unit: str | None = None
     label_map: tuple[str, ...] = ()
+    checks: bool = False
     reads_source: ClassVar[bool] = False  # a request's prompt and answer show the agent's private data
     runs_tools: ClassVar[bool] = False  # a completion is the transcript of an episode
     fixed_options: ClassVar[tuple[str, ...]] = ()  # that `symphony eval` cannot change
@@ -433,6 +434,9 @@ class PromptAnswer:
     def stamp_source(self) -> str:
         """Return a text that changes with the data from which a skill that `reads_source` answers."""
         return f"{self.path} {read_stamp(self.path)}"
+
+    def begin_conversation(self) -> None:
+        """Let the following requests share their state, if the skill has any."""
 
     def extract_input(self, prompt: str) -> str:
         """Return a prompt without the template's fixed text."""

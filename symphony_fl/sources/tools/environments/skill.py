@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from datetime import date
 from functools import cached_property, lru_cache, partial
 from statistics import fmean
 from typing import TYPE_CHECKING, Any, ClassVar
@@ -39,6 +40,7 @@ from symphony_fl.sources.tools.environments.tasks import (
 from symphony_fl.storage.transcripts import parse_transcript
 from symphony_fl.tools.arguments import match_name
 from symphony_fl.tools.episode import FAILURES, Episode, Limits, Scenario, Transcript
+from symphony_fl.tools.messages import Message, choose_today, read_messages, read_today
 from symphony_fl.tools.permissions import Access
 from symphony_fl.tools.short_calls import parse_calls, to_identifier
 from symphony_fl.tools.tool import Signature, ToolkitError
@@ -155,6 +157,11 @@ class EnvironmentSkill(PromptAnswer):
         toolkit.bind(row, pads=True)  # so that a bad cell costs its row, not the batch
         signatures = self.select_tools(task, toolkit.signatures[toolkit.route(row)])
         cells = task.example.columns if task.example and not self.is_plain else {}
+        earlier = (
+            read_messages([*({"role": role, "content": text} for role, text in history), *messages])
+            if self.checks
+            else []
+        )
         if not self.is_plain:  # the run's tools replace those that the row lists
             messages, _ = tool_format.convert_messages(messages)
 
@@ -180,7 +187,10 @@ class EnvironmentSkill(PromptAnswer):
             logged=pair_results(get_demonstration(cells)),
             needs_reply=self.rewards is not None or self.metric not in ("reward", "tool_calls"),
         )
-        return replace(render(""), scenario=scenario)
+        if not self.checks:
+            return replace(render(""), scenario=scenario)
+        today = read_today(row) or (choose_today(earlier) if is_request else None)
+        return _add_checks(base, form, replace(scenario, earlier=earlier), signatures, today)
 
     def extract_reply(self, completion: str) -> tuple[str, str]:
         """Return the last reply, or the result with which the environment ended the episode."""
@@ -290,6 +300,24 @@ class EnvironmentSkill(PromptAnswer):
         for index, reward in check_rewards(f"{self.env}.get_reward", own, len(own)).items():
             totals[index] = reward + (0.0 if math.isnan(totals[index]) else totals[index])
         return totals
+
+
+def _add_checks(
+    base: Any, form: TaskForm, scenario: Scenario, tools: Sequence[Signature], today: date | None
+) -> Prompt:
+    """Return the prompt of a scenario whose greedy turns are checked."""
+    from symphony_fl.learning.prompts.prompt import Prompt
+    from symphony_fl.tools.conversation import Conversation, encode_conversation
+
+    def converse(later: Sequence[Message]) -> Conversation:
+        messages = [*scenario.earlier, *later]
+        encode = partial(encode_conversation, base, form, today)
+        return Conversation(scenario.format, messages, tools, encode, today, retrieves=True)
+
+    text = scenario.format.tokenizer.decode(converse(()).ids)
+    return Prompt(
+        text, whole=True, scenario=replace(scenario, render=lambda opening: text, converse=converse)
+    )
 
 
 def _append_text(messages: Sequence[dict[str, str]], text: str) -> list[dict[str, str]]:

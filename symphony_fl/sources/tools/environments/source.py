@@ -24,6 +24,7 @@ from symphony_fl.sources.tools.environments.limits import THINKING_TOKENS, choos
 from symphony_fl.sources.tools.environments.logs import DEMONSTRATION, ORIGINAL
 from symphony_fl.sources.tools.environments.skill import DECLARE, EnvironmentSkill, list_kinds
 from symphony_fl.sources.tools.environments.tasks import IDENTITY, MAX_KINDS
+from symphony_fl.sources.tools.starter.adapter import STARTER, StarterAdapter
 from symphony_fl.tools.episode import Limits, Transcript, start_episodes
 from symphony_fl.tools.permissions import Access
 from symphony_fl.tools.toolkit import Toolkit
@@ -40,6 +41,7 @@ GENERATED_TASKS = 10_000
 WARM_START_STEPS = 16
 TYPICAL_TOKENS = 55  # of an episode with two calls; also the decoding steps of a batch
 DISTINCT_TOKENS = 10  # that each further episode of a group adds, since equal ones are computed once
+MAX_UNRETRIEVED = 64  # tools
 _LIMITS = tuple(field.name for field in list_fields(Limits))
 
 
@@ -94,6 +96,7 @@ class Environments(Source):
             toolkit = skill.load_toolkit()
         except SkillError as error:
             raise LocalRecipeError(str(error)) from None
+        _check_count(toolkit)
         examples = sets[0].examples
         has_reward = toolkit.has_reward
         sample = examples[:: -(-len(examples) // SAMPLE_ROWS)]
@@ -167,7 +170,9 @@ class Environments(Source):
         )
         if any(map(toolkit.can_close, toolkit.samples.values())):
             lines["episode"] += "; close() cleans up, and is not a tool"
-        if rows.warm_start:
+        if starter := self.find_starter(recipe):
+            lines["start"] = starter.describe()
+        elif rows.warm_start:
             lines["warm start"] = (
                 f"{rows.warm_start} steps on made-up episodes with {rows.warm_start_tools} tools"
             )
@@ -192,6 +197,11 @@ class Environments(Source):
             ("learner.supervised", not (teaches and recipe.privacy.epsilon), "must be 0 in a private run"),
             ("strategy", recipe.strategy.name != "centralized", "cannot be 'centralized'"),
             ("selfplay", recipe.selfplay.name == self.selfplay, f"must be {self.selfplay!r}"),
+            (
+                "adapter.kind",
+                recipe.adapter.kind == "lora" or not self.find_starter(recipe),
+                "must be 'lora' with the starter",
+            ),
             ("feedback", recipe.feedback.name == "none", "must be 'none'"),
             ("tasks.prompt", recipe.tasks.prompt == "chat", "must be 'chat'"),
             (
@@ -252,6 +262,9 @@ class Environments(Source):
             **fields,
         )
 
+    def find_starter(self, recipe: Recipe) -> StarterAdapter | None:
+        return StarterAdapter(recipe) if recipe.tasks.rows[0].warm_start_tools == STARTER else None
+
     def build_warm_start(self, recipe: Recipe) -> Teacher | None:
         from symphony_fl.sources.tools.environments.warm_start import RATE, WarmStart
         from symphony_fl.training.scaling import choose_scale
@@ -272,6 +285,8 @@ class Environments(Source):
     def estimate_proposer(self, recipe: Recipe, costs: Costs) -> tuple[float, float]:
         from symphony_fl.sources.tools.environments.warm_start import BATCH
 
+        if starter := self.find_starter(recipe):
+            return starter.estimate_seconds(costs), 0.0
         return recipe.tasks.rows[0].warm_start * costs.train(BATCH), 0.0
 
 
@@ -298,6 +313,15 @@ def choose_warm_start(plan: PlanContext, tool_format: ToolFormat) -> Values:
     if plan.on_devices and plan.given.get("warm_start", values.get("warm_start")):
         values["warm_start_tools"] = "invented"
     return values
+
+
+def _check_count(toolkit: Toolkit) -> None:
+    """Raise RecipeError if a prompt would show too many tools."""
+    if (count := max(map(len, toolkit.signatures.values()))) > MAX_UNRETRIEVED:
+        raise LocalRecipeError(
+            f"--tools: {count} tools, but this run shows all in each prompt, and takes at most {MAX_UNRETRIEVED}; "
+            "name fewer, or train on the tools alone, without rows or --env"
+        )
 
 
 def check_servers(skill: EnvironmentSkill, report: Report) -> None:

@@ -1,0 +1,139 @@
+"""Score tool calls in people's dialogues, and fit the decision to call.
+
+    python -m scripts.measure.dialogues score PREDICTIONS.jsonl [CONTROL.jsonl ...]
+    python -m scripts.measure.dialogues fit ROWS.jsonl --run RUN [--tools tools.json]
+
+A row has `messages`, `today`, its `dialogue`, and a `kind`. If that is `complete`, the right answer is the call of `tool`
+with `arguments`, or with the spellings in `also`; otherwise any call is wrong. `score` reads the output of `symphony
+predict` for such rows, on a run whose tools are schemas. `fit` prints the constants of `symphony_fl/tools/decision.py`.
+"""
+
+import argparse
+import json
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import numpy as np
+import torch
+
+import symphony_fl as sf
+from scripts.measure.paired import compute_margin
+from symphony_fl.tools import decision, turn_writer
+
+KINDS = ("complete", "incomplete", "other")
+PENALTY = 0.1  # on the squared weights
+
+Row = Mapping[str, Any]
+
+
+def simplify(value: object) -> str:
+    """Return a value without case, punctuation, a leading article or a currency."""
+    words = " ".join(re.findall(r"\w+", str(value).lower()))
+    return re.sub(r"^the | (dollars|bucks)$", "", words)
+
+
+def is_right(row: Row, calls: Sequence[Row], schemas: Mapping[str, Row]) -> bool:
+    """Return whether the first call is the row's, apart from stated defaults, or there rightly is none."""
+    if row["kind"] != "complete" or not calls:
+        return row["kind"] != "complete" and not calls
+    if calls[0]["name"] != row["tool"]:
+        return False
+    defaults = {
+        name: simplify(one.get("default")) for name, one in schemas[row["tool"]]["properties"].items()
+    }
+    given, wanted = (
+        {
+            name: simplify(value)
+            for name, value in values.items()
+            if simplify(value) not in ("", defaults.get(name))
+        }
+        for values in (calls[0]["arguments"], row["arguments"])
+    )
+    others = row.get("also") or {}
+    return given.keys() == wanted.keys() and all(
+        value in (wanted[name], simplify(others.get(name, wanted[name]))) for name, value in given.items()
+    )
+
+
+def read_lines(file: Path) -> list[Row]:
+    return list(map(json.loads, file.read_text().splitlines()))
+
+
+def score(files: Sequence[Path], schemas: Mapping[str, Row]) -> None:
+    """Print each file's score with its 95% interval over dialogues, and its difference to the first file."""
+    first = None
+    for file in files:
+        rows = read_lines(file)
+        marks = np.array([is_right(row, row["calls"] or [], schemas) for row in rows], dtype=float)
+        first = marks if first is None else first
+        clusters = np.unique([row["dialogue"] for row in rows], return_inverse=True)[1].tolist()
+        kinds = np.array([row["kind"] for row in rows])
+        counts = ", ".join(f"{kind} {marks[kinds == kind].sum():.0f}/{sum(kinds == kind)}" for kind in KINDS)
+        stated = np.mean([row["confidence"] or 0 for row in rows])
+        decided = np.mean([bool(row["calls"]) == (row["kind"] == "complete") for row in rows])
+        print(
+            f"{file.stem}: {marks.mean():.3f} ± {compute_margin(marks, clusters):.3f}; {counts}; difference "
+            f"{(marks - first).mean():+.3f} ± {compute_margin(marks - first, clusters):.3f}; "
+            f"confidence {stated:.3f}, right decisions {decided:.3f}"
+        )
+
+
+def fit(file: Path, run: Path, schemas: Mapping[str, Row]) -> None:
+    """Answer the rows with every complete call, print the wrong answers, and fit the logistic model."""
+    rows = read_lines(file)
+    model = sf.load(run)
+    features = []
+    for row in rows:
+        with (
+            mock.patch.object(decision, "BIAS", 100.0),
+            mock.patch.object(turn_writer, "estimate_call", wraps=decision.estimate_call) as estimate,
+        ):
+            prediction = model({"messages": row["messages"], "today": row["today"]})
+        (findings,) = estimate.call_args.args
+        features.append([*findings, 1])
+        mark = "right" if is_right(row, prediction.calls, schemas) else "wrong"
+        print(
+            json.dumps([mark, row["kind"], findings, row["messages"][-1]["content"], prediction.answer]),
+            flush=True,
+        )
+    inputs = torch.tensor(features, dtype=torch.float64)
+    targets = torch.tensor([row["kind"] == "complete" for row in rows], dtype=torch.float64)
+    weights = torch.zeros(inputs.shape[1], dtype=torch.float64, requires_grad=True)
+    optimizer = torch.optim.LBFGS([weights], max_iter=200, line_search_fn="strong_wolfe")
+
+    def compute_loss() -> torch.Tensor:
+        optimizer.zero_grad()
+        loss = torch.nn.functional.binary_cross_entropy_with_logits(
+            inputs @ weights, targets, reduction="sum"
+        )
+        loss = loss + PENALTY * weights[:-1].square().sum()
+        loss.backward()
+        return loss
+
+    optimizer.step(compute_loss)
+    *others, bias = (round(one, 2) for one in weights.tolist())
+    print(f"WEIGHTS = {tuple(others)}\nBIAS = {bias}")
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("command", choices=("score", "fit"))
+    parser.add_argument("files", type=Path, nargs="+")
+    parser.add_argument("--tools", type=Path, default="tools.json", help="the schemas, in OpenAI's form")
+    parser.add_argument("--run", type=Path)
+    options = parser.parse_args()
+    functions = [tool["function"] for tool in json.loads(options.tools.read_text())]
+    schemas = {function["name"]: function["parameters"] for function in functions}
+    if options.command == "score":
+        score(options.files, schemas)
+    else:
+        fit(options.files[0], options.run, schemas)
+
+
+if __name__ == "__main__":
+    main()

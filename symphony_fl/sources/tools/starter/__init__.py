@@ -1,0 +1,6 @@
+"""The starter: an adapter that has learned the general habits of tool use, from dialogues on other tools.
+
+dialogues.py   the corpus, whose format README.md describes
+teacher.py     the supervised steps that train a model's starter
+adapter.py     its file, which ships in shipped/ or is cached
+"""

@@ -1,0 +1,66 @@
+"""The toolsets and dialogues of the starter corpus."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from datetime import date
+from pathlib import Path
+from typing import Any
+
+from symphony_fl.tools.messages import Message
+from symphony_fl.tools.short_calls import Call
+from symphony_fl.tools.tool import Signature
+
+CORPUS = Path(__file__).with_name("corpus")
+
+
+@dataclass(frozen=True)
+class Dialogue:
+    """A right conversation. `pending` holds the incomplete call behind each question, by its message's index."""
+
+    today: date
+    messages: list[Message]
+    pending: dict[int, Call]
+
+
+@dataclass(frozen=True)
+class Toolset:
+    """Some tools with their dialogues."""
+
+    tools: list[Signature]
+    dialogues: list[Dialogue]
+
+
+def read_corpus() -> list[Toolset]:
+    """Return the toolsets in the order of their names."""
+    return [
+        Toolset(
+            [tool["function"] for tool in json.loads((folder / "tools.json").read_bytes())],
+            [
+                _read_dialogue(json.loads(line))
+                for line in (folder / "dialogues.jsonl").read_bytes().splitlines()
+            ],
+        )
+        for folder in sorted(CORPUS.iterdir())
+    ]
+
+
+def _read_dialogue(values: Mapping[str, Any]) -> Dialogue:
+    messages: list[Message] = []
+    pending = {}
+    for message in values["messages"]:
+        if message["role"] == "tool":
+            result = str({"error": message["content"]}) if message.get("is_error") else message["content"]
+            messages[-1] = replace(messages[-1], results=(*messages[-1].results, result))
+            continue
+        if "pending" in message:
+            pending[len(messages)] = _read_call(message["pending"])
+        calls = list(map(_read_call, message.get("tool_calls", ())))
+        messages.append(Message(message["role"], message.get("content", ""), calls))
+    return Dialogue(date.fromisoformat(values["today"]), messages, pending)
+
+
+def _read_call(values: Mapping[str, Any]) -> Call:
+    return {"name": values["name"], "arguments": values["arguments"]}

@@ -1,0 +1,69 @@
+"""The model's opinion of the values in a call that it has written."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from itertools import accumulate, pairwise
+from os.path import commonprefix
+
+from symphony_fl.learning.model.sequence_reader import SequenceReader
+from symphony_fl.tools.conversation import Conversation, encode_turn
+from symphony_fl.tools.messages import Message
+from symphony_fl.tools.speculation import Draft
+from symphony_fl.tools.tool import Arguments
+
+MAX_OPTIONS = 4  # values that are compared, at one pass each
+SEPARATOR = 3  # characters before a parameter's name, where the call could have ended
+
+
+class CallAuthor:
+    """A `grounding.Author` for the first call of `tool` in a draft's text after the position `start`.
+
+    Attributes
+    ----------
+    start : the position after the tool's name.
+    """
+
+    def __init__(
+        self, reader: SequenceReader, conversation: Conversation, draft: Draft, tool: str, start: int
+    ) -> None:
+        self._reader = reader
+        self._conversation = conversation
+        self._tool = tool
+        self._pieces = [conversation.format.tokenizer.decode([token]).casefold() for token in draft.ids]
+        self._logprobs = draft.logprobs
+        self._text = "".join(self._pieces)
+        self.start = self._text.find(tool.casefold(), start) + len(tool)
+
+    def rate(self, name: str, value: object, *, with_name: bool) -> float:
+        """Return the probability of the tokens that spell a parameter's value, and optionally its name; else 0."""
+        spelling = "null" if value is None else str(value).casefold()
+        key = self._text.find(name.casefold(), self.start)
+        first = self._text.find(spelling, max(self.start, key + len(name)))
+        if first < 0:
+            return 0.0
+        last = first + max(1, len(spelling))
+        if with_name and key >= 0:
+            first = key - SEPARATOR
+        spans = pairwise(accumulate(map(len, self._pieces), initial=0))
+        pairs = zip(spans, self._logprobs, strict=True)
+        return math.exp(sum(logprob for (start, end), logprob in pairs if start < last and end > first))
+
+    def choose(self, before: Arguments, name: str, values: Sequence[str]) -> str:
+        """Return the value of a parameter with which the call is likeliest."""
+        prompt = self._conversation.ids
+        calls = ({"name": self._tool, "arguments": before | {name: value}} for value in values[:MAX_OPTIONS])
+        turns = [encode_turn(self._conversation.format, Message("assistant", "", [call])) for call in calls]
+        context = self._reader.context
+        if len(turns) == 1 or (context is not None and len(prompt) + max(map(len, turns)) > context):
+            return values[0]
+        shared = len(commonprefix(turns))
+        closing = len(commonprefix([turn[::-1] for turn in turns]))
+
+        def score(turn: list[int]) -> float:
+            own = turn[shared : max(shared + 1, len(turn) - closing)]
+            rows = self._reader.read([*prompt, *turn[:shared], *own[:-1]], len(own))
+            return float(rows[range(len(own)), own].sum())
+
+        return values[turns.index(max(turns, key=score))]

@@ -1,0 +1,101 @@
+"""A cached reader gives the results of reading each sequence anew."""
+
+import numpy as np
+import pytest
+import torch
+from random_models import save_random_model
+
+from symphony_fl.learning.model import sequence_reader
+from symphony_fl.learning.model.adapters import get_policy
+from symphony_fl.learning.rl.sampling import open_reader
+from symphony_fl.tools.speculation import Draft, extend_draft
+
+WIDE = {"hidden_size": 512, "intermediate_size": 512}
+IDS = [5, 9, 7, 11, 6, 8, 12, 10, 13]
+
+
+def load(folder, architecture, **settings):
+    name = str(save_random_model(folder, architecture, **settings))
+    policy = get_policy(name, "none", "float32", "cpu", "lora", 2, 4.0, "all-linear")
+    policy.set(draw_adapter(policy, 0))
+    return policy
+
+
+def draw_adapter(policy, seed):
+    return np.random.default_rng(seed).normal(0, 0.05, policy.layout.size).astype(np.float32)
+
+
+def read_anew(policy, ids, **options):
+    with torch.no_grad():
+        return policy.model(torch.tensor([ids]), **options).logits[0].log_softmax(dim=1)
+
+
+def read(policy, ids, count=1):
+    with open_reader(policy.forward(train=False), 32) as reader:
+        reader.assemble(())
+        return reader.read(ids, count)
+
+
+@pytest.fixture(params=[("llama", {}), ("llama", WIDE), ("qwen2", {}), ("gpt2", {})], ids=str)
+def policy(request, tmp_path):
+    return load(tmp_path, request.param[0], **request.param[1])
+
+
+def test_changed_sequences_and_adapters_are_read_rightly(policy):
+    for seed in (0, 1, 0):
+        policy.set(draw_adapter(policy, seed))
+        for ids, count in [(IDS[:5], 1), (IDS, 3), (IDS, 1), ([*IDS[:4], 20, 21], 2), ([4, 4], 2)]:
+            torch.testing.assert_close(
+                read(policy, ids, count), read_anew(policy, ids)[-count:], atol=2e-3, rtol=0
+            )
+
+
+def test_guesses_do_not_change_the_tokens(policy):
+    def write(guess):
+        draft = Draft()
+        with open_reader(policy.forward(train=False), 32) as reader:
+            extend_draft(
+                reader, IDS, draft, lambda row, ids: int(row.argmax()), guess, lambda ids: len(ids) >= 8
+            )
+        return draft.ids
+
+    plain = write(lambda ids: [])
+    assert write(lambda ids: plain[len(ids) :]) == write(lambda ids: [*plain[len(ids) :][:2], 3, 3]) == plain
+
+
+def test_a_request_reads_only_its_new_tokens(tmp_path, monkeypatch):
+    policy = load(tmp_path, "llama")
+    read(policy, IDS)
+    forward = policy.forward(train=False)
+    lengths = []
+    states = forward.states
+    monkeypatch.setattr(
+        forward, "states", lambda ids, *rest: lengths.append(ids.shape[1]) or states(ids, *rest)
+    )
+    with open_reader(forward, 32) as reader:
+        reader.read([*IDS[:7], 20])
+    assert lengths == [1]
+
+
+@pytest.mark.parametrize("settings", [{}, WIDE], ids=["narrow", "wide"])
+def test_pieces_attend_only_to_their_own_source(tmp_path, settings):
+    policy = load(tmp_path, "llama", **settings)
+    first, second = tuple(IDS[:4]), tuple(IDS[4:8])
+    mask = torch.ones(9, 9, dtype=torch.bool).tril()
+    mask[4:8, :4] = False
+    with open_reader(policy.forward(train=False), 32) as reader:
+        reader.assemble([(first, 0, 4), (second, 0, 4)])
+        assembled = reader.read(IDS)
+    masked = read_anew(policy, IDS, attention_mask=mask[None, None])[-1:]
+    torch.testing.assert_close(assembled, masked, atol=5e-3, rtol=0)
+    torch.testing.assert_close(read(policy, IDS), read_anew(policy, IDS)[-1:], atol=2e-3, rtol=0)
+    assert not torch.allclose(masked, read(policy, IDS), atol=1e-2, rtol=0)
+
+
+def test_cached_sources_are_bounded(tmp_path, monkeypatch):
+    monkeypatch.setattr(sequence_reader, "MAX_SOURCE_BYTES", 4000)
+    forward = load(tmp_path, "llama").forward(train=False)
+    with open_reader(forward, 32) as reader:
+        for token in range(4, 24):
+            reader.assemble([((token, *IDS), 0, 5)])
+    assert 0 < sum(one.nbytes for one in forward.recall().sources.values()) <= 4000

@@ -1,0 +1,107 @@
+"""The starter as the start of a run: shipped or trained once, and usable without rounds."""
+
+import json
+
+import numpy as np
+import pytest
+import torch
+from chat_models import save_chat_model
+from episodes import plan_episodes, write_vault
+from in_this_process import play
+from tool_runs import TOOLS
+
+from symphony_fl.build.learners import recipe_policy, recipe_start
+from symphony_fl.build.sources import find_starter
+from symphony_fl.config.recipe import RecipeError
+from symphony_fl.launch.prebuild import download_models
+from symphony_fl.learning.skills import SKILLS
+from symphony_fl.serving.finished_run import FinishedRun
+from symphony_fl.sources.tools.starter import adapter
+from symphony_fl.sources.tools.starter.teacher import Teacher
+from symphony_fl.training.plan import TrainRequest, plan_training
+
+SMALL = ("tasks.held_out=3", "learner.prompts=2", "learner.samples=2", "learner.supervised=3")
+
+
+@pytest.fixture
+def model(tmp_path, monkeypatch):
+    monkeypatch.setenv("SYMPHONY_CACHE", str(tmp_path / "cache"))
+    yield save_chat_model(tmp_path / "model", "smollm2")
+    SKILLS.pop("vault", None)
+
+
+@pytest.fixture
+def tools(tmp_path):
+    (file := tmp_path / "vault.json").write_text(json.dumps(TOOLS))
+    return [str(file)]
+
+
+def plan(model, tools, *overrides):
+    return plan_episodes(model, [], "tasks.rows.warm_start=4", *overrides, tools=tools)
+
+
+def test_a_run_on_tools_starts_from_the_starter_by_default(model, tools):
+    lines = []
+    recipe = plan_training(
+        TrainRequest([], model, rows={"tools": tools}, overrides=["rounds=0"]), lines.append
+    )
+    rows = recipe.tasks.rows[0]
+    assert (recipe.agents, rows.warm_start_tools, rows.warm_start, rows.checks) == (1, "starter", 72, True)
+    assert "trained once for this model" in "".join(lines)
+    assert find_starter(plan_episodes(model, [], tools=tools)) is None
+
+
+def test_a_model_trains_its_starter_once_for_all_tools_and_seeds(model, tools, tmp_path, monkeypatch):
+    recipe = plan(model, tools)
+    lines = []
+    download_models(recipe, lines.append)
+    assert "starter: step 4 of 4" in lines and not find_starter(recipe).is_missing()
+    monkeypatch.delattr(Teacher, "teach")
+    policy = recipe_policy(recipe)
+    start, _ = recipe_start(recipe, policy)
+    assert np.abs(start - policy.initial(0)).max() > 1e-4
+    (other := tmp_path / "other.json").write_text(json.dumps(TOOLS[:1]))
+    np.testing.assert_array_equal(recipe_start(plan(model, [str(other)], "seed=5"), policy)[0], start)
+    SKILLS.pop("other")
+
+
+def test_a_shipped_starter_fits_a_larger_adapter(model, tools, monkeypatch):
+    recipe = plan(model, tools)
+    policy = recipe_policy(recipe)
+    policy.set(np.random.default_rng(0).normal(0, 0.1, policy.layout.size).astype(np.float32))
+    ids = torch.arange(5, 15)[None]
+    trained = policy.model(ids).logits
+    values = json.loads(adapter.pack_starter(policy, model, 4, 1))
+    monkeypatch.setattr(adapter, "_read_shipped", lambda: {model: values})
+    larger = plan(model, tools, "adapter.rank=12", "adapter.alpha=6")
+    assert (
+        not find_starter(larger).is_missing()
+        and find_starter(plan(model, tools, "adapter.rank=2")).is_missing()
+    )
+    policy = recipe_policy(larger)
+    policy.set(recipe_start(larger, policy)[0])
+    with policy.holding(0 * policy.get()):
+        change = (policy.model(ids).logits - trained).norm()
+    assert (policy.model(ids).logits - trained).norm() < 0.05 * change
+
+
+def test_granites_starter_is_the_released_one():
+    (values,) = adapter._read_shipped().values()
+    assert values["model"] == "ibm-granite/granite-4.0-350m" and len(values["revision"]) == 40
+    assert adapter.count_steps(values["model"]) == 3 * adapter.STEPS
+
+
+def test_a_run_without_rounds_is_usable_and_can_go_on(model, tools, tmp_path):
+    recipe = plan(model, tools, *SMALL, "rounds=0")
+    assert play(recipe, tmp_path / "run")["accuracy_after"] is None
+    run = FinishedRun(tmp_path / "run")
+    policy = run.policy(run.agents[0])
+    np.testing.assert_array_equal(policy.get(), recipe_start(recipe, policy)[0])
+    result = play(recipe.model_copy(update={"rounds": 1}), tmp_path / "run")
+    assert result["rounds"] == 1 and None not in (result["accuracy_before"], result["accuracy_after"])
+
+
+def test_other_runs_need_rounds(model, tmp_path):
+    rows, env = write_vault(tmp_path)
+    with pytest.raises(RecipeError, match="rounds = 0: must be at least 1"):
+        plan_episodes(model, [rows], "rounds=0", env=env)
