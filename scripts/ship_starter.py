@@ -16,6 +16,7 @@ LAYERS = 18  # with the rank and alpha, the defaults of `symphony train --tools`
 
 
 def main() -> None:
+    """Replace the shipped file."""
     policy = get_policy(
         MODEL, "none", "float32", "cpu", "lora", 8, 16.0, "all-linear", revision=REVISION, layers=LAYERS
     )

@@ -3,9 +3,9 @@
     python -m scripts.measure.dialogues score PREDICTIONS.jsonl [CONTROL.jsonl ...]
     python -m scripts.measure.dialogues fit ROWS.jsonl --run RUN [--tools tools.json]
 
-A row has `messages`, `today`, its `dialogue`, and a `kind`. If that is `complete`, the right answer is the call of `tool`
-with `arguments`, or with the spellings in `also`; otherwise any call is wrong. `score` reads the output of `symphony
-predict` for such rows, on a run whose tools are schemas. `fit` prints the constants of `symphony_fl/tools/decision.py`.
+A row has `messages`, `today`, its `dialogue`, and a `kind`. If that is `complete`, the right answer is the call of
+`tool` with `arguments`, or with the spellings in `also`; otherwise any call is wrong. `score` reads the output of
+`symphony predict` for such rows, on a run whose tools are schemas. `fit` prints the constants of `tools/decision.py`.
 """
 
 import argparse
