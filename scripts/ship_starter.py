@@ -7,7 +7,8 @@ commit the result only before its first release. Then fit the decision again: `p
 """
 
 from symphony_fl.learning.model.adapters import get_policy
-from symphony_fl.sources.tools.starter.adapter import RATE, SHIPPED, STEPS, pack_starter
+from symphony_fl.sources.tools.starter.adapter import RATE, STEPS, pack_starter
+from symphony_fl.sources.tools.starter.location import find_data
 from symphony_fl.sources.tools.starter.teacher import STEPS_PER_TOOLSET, Teacher
 
 MODEL = "ibm-granite/granite-4.0-350m"
@@ -22,7 +23,7 @@ def main() -> None:
     )
     steps = STEPS * STEPS_PER_TOOLSET
     Teacher(steps, RATE).teach(policy, print)
-    file = SHIPPED / f"{MODEL.partition('/')[2]}.json"
+    file = find_data("shipped") / f"{MODEL.partition('/')[2]}.json"
     file.write_text(pack_starter(policy, MODEL, steps, LAYERS), encoding="ascii")
     print(file)
 

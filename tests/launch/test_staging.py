@@ -24,10 +24,8 @@ def test_the_copy_holds_the_app_and_nothing_else(tmp_path: Path) -> None:
     assert not copy.exists()
     bundled = set(zipfile.ZipFile(tmp_path / "app.fab").namelist())
     kinds = {".py", ".toml", ".md", ".yaml", ".json", ".jsonl"}
-    unread = [
-        ROOT / "symphony_fl/examples/data",
-        ROOT / "symphony_fl/sources/tools/starter/README.md",
-    ]  # by agents
+    # Agents read no examples, and find the starter's data in the installed package.
+    unread = [ROOT / "symphony_fl/examples/data", ROOT / "symphony_fl/sources/tools/starter"]
     needed = {
         path.relative_to(ROOT).as_posix()
         for package in ("symphony_fl", "strategies", "clients", "recipes")

@@ -14,9 +14,10 @@ from symphony_fl.build.learners import recipe_policy, recipe_start
 from symphony_fl.build.sources import find_starter
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.launch.prebuild import download_models
+from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.skills import SKILLS
 from symphony_fl.serving.finished_run import FinishedRun
-from symphony_fl.sources.tools.starter import adapter
+from symphony_fl.sources.tools.starter import adapter, location
 from symphony_fl.sources.tools.starter.teacher import Teacher
 from symphony_fl.training.plan import TrainRequest, plan_training
 
@@ -105,3 +106,12 @@ def test_other_runs_need_rounds(model, tmp_path):
     rows, env = write_vault(tmp_path)
     with pytest.raises(RecipeError, match="rounds = 0: must be at least 1"):
         plan_episodes(model, [rows], "rounds=0", env=env)
+
+
+def test_code_from_a_bundle_finds_the_installed_data(tmp_path, monkeypatch):
+    shipped = location.find_data("shipped")
+    monkeypatch.setattr(location, "__file__", str(tmp_path / "location.py"))
+    assert location.find_data("shipped").resolve() == shipped.resolve()
+    monkeypatch.setattr("sys.path", [])
+    with pytest.raises(ModelError, match="install it"):
+        location.find_data("shipped")

@@ -2,5 +2,6 @@
 
 dialogues.py   the corpus, whose format README.md describes
 teacher.py     the supervised steps that train a model's starter
+location.py    the folders of the corpus and the shipped files
 adapter.py     its file, which ships in shipped/ or is cached
 """

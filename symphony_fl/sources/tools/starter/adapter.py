@@ -1,6 +1,6 @@
 """A model's starter as a file. Granite's ships with the package; any other is trained once, and cached.
 
-The file is JSON, because Flower bundles only text with an app. Its factors have 8 bits and one scale each. A stored run
+The file is JSON with the settings and the factors, which have 8 bits and one scale each. A stored run
 loads its start again when it resumes, so a released file must never change.
 """
 
@@ -22,13 +22,13 @@ from symphony_fl.build.sources import Report
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.model_cache import build_once, models_folder
 from symphony_fl.learning.model.model_check import ModelError
+from symphony_fl.sources.tools.starter.location import find_data
 
 if TYPE_CHECKING:
     from symphony_fl.learning.model.adapters import Policy
     from symphony_fl.training.duration import Costs
 
 STARTER = "starter"  # the value of `tasks.rows.warm_start_tools`
-SHIPPED = Path(__file__).with_name("shipped")
 STEPS = 72  # of a model without a shipped starter: one on each toolset
 RATE = 8e-4  # of a small model
 ROWS_PER_STEP = 22
@@ -164,6 +164,6 @@ def _read_shipped() -> dict[str, dict[str, Any]]:
     """Return the shipped files by their model's name."""
     return {
         values["model"]: values
-        for file in SHIPPED.glob("*.json")
+        for file in find_data("shipped").glob("*.json")
         for values in [json.loads(file.read_bytes())]
     }

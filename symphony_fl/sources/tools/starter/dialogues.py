@@ -6,14 +6,12 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from datetime import date
-from pathlib import Path
 from typing import Any
 
+from symphony_fl.sources.tools.starter.location import find_data
 from symphony_fl.tools.messages import Message
 from symphony_fl.tools.short_calls import Call
 from symphony_fl.tools.tool import Signature
-
-CORPUS = Path(__file__).with_name("corpus")
 
 
 @dataclass(frozen=True)
@@ -43,7 +41,7 @@ def read_corpus() -> list[Toolset]:
                 for line in (folder / "dialogues.jsonl").read_bytes().splitlines()
             ],
         )
-        for folder in sorted(CORPUS.iterdir())
+        for folder in sorted(find_data("corpus").iterdir())
     ]
 
 
