@@ -13,6 +13,6 @@ grounding.py    checks of a call's values against that
 decision.py     the probability that a turn should be a call
 formats.py      tools, calls and results in the model's own format, or in ours (short_calls.py)
 conversation.py a conversation as tokens
-tool_choice.py  the one tool of a large catalogue with which a turn is written
+tool_choice.py  the choice of a tool, by the model and the retrieval
 turn_writer.py  the next turn, with checked calls; speculation.py: its decoding; call_author.py: its values' odds
 """

@@ -34,7 +34,7 @@ class Conversation:
     Attributes
     ----------
     encode : returns the prompt's tokens for messages and tools.
-    retrieves : whether the prompt shows only a few tools of a large catalogue.
+    retrieves : whether retrieval helps to choose a tool, and the prompt shows only a few of a large catalogue.
     """
 
     format: ToolFormat

@@ -25,9 +25,9 @@ class Findings(NamedTuple):
     is_inferred: bool = False
 
 
-WEIGHTS = (0.5, 6.0, -1.0)  # of the findings
-BIAS = -3.0
-MIN_LOG_ODDS = -7.0  # below which no call is written
+WEIGHTS = (0.57, 3.61, -0.17)  # of the findings
+BIAS = -0.15
+MIN_LOG_ODDS = -6.0  # below which even a complete call would lose, so that none is written
 
 
 def estimate_call(findings: Findings, *, after_results: bool) -> float:

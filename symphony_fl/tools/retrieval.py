@@ -241,7 +241,7 @@ def _shorten(text: str, limit: int) -> str:
 
 def _embed(text: str) -> np.ndarray:
     """Return a text's embedding [D]. JSON can hold lone surrogates, which the tokenizer rejects."""
-    embedding: np.ndarray = _load_encoder().embed([text.encode(errors="replace").decode()])[0]
+    embedding: np.ndarray = load_encoder().embed([text.encode(errors="replace").decode()])[0]
     return embedding
 
 
@@ -258,7 +258,8 @@ _hash_text = lru_cache(CACHED_TEXTS)(_hash_grams)
 
 
 @cache
-def _load_encoder() -> SentenceEncoder:
+def load_encoder() -> SentenceEncoder:
+    """Return the sentence encoder, which is downloaded at first use. Raises NotDownloaded."""
     from symphony_fl.learning.model.encoder import SentenceEncoder  # loads torch
 
     try:

@@ -1,25 +1,88 @@
-"""The one tool of a large catalogue with which a turn is written.
+"""The choice of a tool. A small model commits to a name by its first word, such as "find" or "search", so each token is
+weighed by the retrieval's probability of the tools that it leads to.
 
-Reading a tool's schema takes longer than a whole request, so each tool's own prompt is read once and cached. The model
-chooses among the retrieved tools in a prompt that is assembled from those. That is too inexact for the arguments, which
-it then writes in the chosen tool's own prompt.
+In a large catalogue, reading a tool's schema takes longer than a whole request, so each tool's own prompt is read once
+and cached. The model chooses among the retrieved tools in a prompt that is assembled from those. That is too inexact
+for the arguments, which it then writes in the chosen tool's own prompt.
+
+Shapes: V vocabulary.
 """
 
 from __future__ import annotations
 
+import logging
 import math
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
+from functools import cache
 from os.path import commonprefix
 
+import torch
+
+from symphony_fl.learning.model.modules.hub import NotDownloaded
 from symphony_fl.learning.model.sequence_reader import Piece, SequenceReader
 from symphony_fl.tools.conversation import Conversation
 from symphony_fl.tools.messages import Message
-from symphony_fl.tools.retrieval import weigh_tools
+from symphony_fl.tools.retrieval import load_encoder, weigh_tools
 from symphony_fl.tools.tool import Signature
 
-PRIOR_WEIGHT = 1.0  # of the retrieval's log-probability, beside the model's
+logger = logging.getLogger(__name__)
+
+PRIOR_WEIGHT = 0.5  # of the retrieval's log-probability, beside the model's
 DOMINANT = 0.97  # share of the retrieved tools' probability from which the model is not asked
+
+
+@dataclass(frozen=True)
+class Openings:
+    """The token sequences with which a call may start, and the prior probability of each, by its tool's name."""
+
+    starts: Mapping[str, Sequence[list[int]]]
+    priors: Mapping[str, float]
+
+    def list_rests(self, ids: Sequence[int]) -> list[tuple[str, list[int]]]:
+        """Return the remainder of each start that begins with `ids`, with its tool, the likeliest tool first."""
+        names = sorted(self.starts, key=lambda name: -self.priors[name])
+        return [
+            (name, one[len(ids) :])
+            for name in names
+            for one in self.starts[name]
+            if one[: len(ids)] == list(ids)
+        ]
+
+    def choose(self, logprobs_V: torch.Tensor, ids: Sequence[int]) -> int:
+        """Return the best token that continues one of the starts, or the likeliest of all after a whole one."""
+        rests = self.list_rests(ids)
+        if not rests or not all(rest for _, rest in rests):
+            return int(logprobs_V.argmax())
+        masses: dict[int, float] = defaultdict(lambda: 1e-9)
+        for name, token in dict.fromkeys((name, rest[0]) for name, rest in rests):
+            masses[token] += self.priors[name]
+        return max(
+            masses, key=lambda token: float(logprobs_V[token]) + PRIOR_WEIGHT * math.log(masses[token])
+        )
+
+
+def weigh_shown(conversation: Conversation) -> dict[str, float]:
+    """Return the retrieval's probability of each tool in the prompt, by its name."""
+    names = [tool["name"] for tool in conversation.shown]
+    if not conversation.retrieves or len(names) < 2 or not _has_encoder():
+        return dict.fromkeys(names, 1.0)
+    weights = weigh_tools(conversation.tools, conversation.messages).tolist()
+    pairs = zip(conversation.tools, weights, strict=True)
+    return {tool["name"]: weight for tool, weight in pairs if tool["name"] in names}
+
+
+@cache
+def _has_encoder() -> bool:
+    try:
+        load_encoder()
+    except NotDownloaded:
+        logger.warning(
+            "the sentence encoder cannot be downloaded, so the model chooses among tools without its help"
+        )
+        return False
+    return True
 
 
 def narrow_conversation(reader: SequenceReader, conversation: Conversation) -> Conversation:
@@ -28,9 +91,7 @@ def narrow_conversation(reader: SequenceReader, conversation: Conversation) -> C
     if len(shown) == len(conversation.tools):
         reader.assemble(())
         return conversation
-    weights = weigh_tools(conversation.tools, conversation.messages)
-    known = {tool["name"]: float(weight) for tool, weight in zip(conversation.tools, weights, strict=True)}
-    priors = {tool["name"]: known[tool["name"]] for tool in shown}
+    priors = weigh_shown(conversation)
     name = max(priors, key=priors.__getitem__)
     if priors[name] < DOMINANT * sum(priors.values()):
         reader.assemble(_list_pieces(conversation, shown))
@@ -69,20 +130,14 @@ def _list_pieces(conversation: Conversation, tools: Sequence[Signature]) -> list
 
 
 def _choose_name(reader: SequenceReader, conversation: Conversation, priors: Mapping[str, float]) -> str:
-    """Return the tool that a call would name. Each token in which the names differ is weighed by their priors."""
+    """Return the tool that a call would name."""
     starts = {name: conversation.format.start_call(name) for name in priors}
+    openings = Openings({name: [start] for name, start in starts.items()}, priors)
     while len(starts) > 1:
         shared = len(commonprefix(list(starts.values())))
-        ids = [*conversation.ids, *next(iter(starts.values()))[:shared]]
-        if any(len(start) == shared for start in starts.values()) or len(ids) > (reader.context or math.inf):
+        ids = next(iter(starts.values()))[:shared]
+        if ids in starts.values() or len(conversation.ids) + shared > (reader.context or math.inf):
             break
-        logprobs_V = reader.read(ids)[0]
-        masses = dict.fromkeys((start[shared] for start in starts.values()), 1e-9)
-        for name, start in starts.items():
-            masses[start[shared]] += priors[name]
-        scores = {
-            token: float(logprobs_V[token]) + PRIOR_WEIGHT * math.log(mass) for token, mass in masses.items()
-        }
-        best = max(scores, key=scores.__getitem__)
-        starts = {name: start for name, start in starts.items() if start[shared] == best}
+        token = openings.choose(reader.read([*conversation.ids, *ids])[0], ids)
+        starts = {name: start for name, start in starts.items() if start[shared] == token}
     return max(starts, key=priors.__getitem__)

@@ -15,7 +15,7 @@ import json
 import math
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
-from functools import lru_cache, partial
+from functools import lru_cache
 from os.path import commonprefix
 from typing import NamedTuple
 
@@ -32,7 +32,7 @@ from symphony_fl.tools.messages import Message
 from symphony_fl.tools.short_calls import Call
 from symphony_fl.tools.speculation import Choose, Draft, Guesser, extend_draft
 from symphony_fl.tools.tool import Arguments
-from symphony_fl.tools.tool_choice import narrow_conversation
+from symphony_fl.tools.tool_choice import Openings, narrow_conversation, weigh_shown
 
 DECLINE = "I cannot do that with my tools."
 MAX_NAMED = 3  # missing values in one question
@@ -90,11 +90,13 @@ class TurnWriter:
 
     def write_required(self, names: Collection[str], *, is_checked: bool) -> WrittenTurn:
         """Return a call of one of these tools. Its required values stay, even if nobody stated them."""
-        starts = []
+        starts = {}
         for tool in (self._tools[name] for name in names if name in self._tools):
             empty, *others = _list_starts(self._format, json.dumps(tool))
-            starts += others if others and tool["parameters"].get("required") else [empty, *others]
-        draft = self._write_call(starts, Draft())
+            starts[tool["name"]] = (
+                others if others and tool["parameters"].get("required") else [empty, *others]
+            )
+        draft = self._write_call(Openings(starts, weigh_shown(self._conversation)), Draft())
         written = self._read_calls(draft)
         if not (is_checked and written):
             return WrittenTurn(draft.ids, 1.0)
@@ -106,17 +108,16 @@ class TurnWriter:
 
     def write_checked(self) -> WrittenTurn:
         """Return checked calls, a question about their missing values, or the model's reply."""
-        starts = [
-            one for tool in self._tools.values() for one in _list_starts(self._format, json.dumps(tool))
-        ]
-        if not starts:
+        if not self._tools:
             return self.write_freely()
-        first_V, draft = self._open_call(starts)
-        openers = list({start[0] for start in starts})
+        starts = {name: _list_starts(self._format, json.dumps(tool)) for name, tool in self._tools.items()}
+        openings = Openings(starts, weigh_shown(self._conversation))
+        first_V, draft = self._open_call(openings)
+        openers = list({rest[0] for _, rest in openings.list_rests([])})
         replying_V = first_V.index_fill(0, torch.tensor(openers, device=first_V.device), -math.inf)
         findings = Findings(float(first_V[openers].logsumexp(0) - replying_V.logsumexp(0)))
         if findings.log_odds > (0 if self._after_results else MIN_LOG_ODDS):
-            turn, findings = self._decide(self._write_call(starts, draft), findings)
+            turn, findings = self._decide(self._write_call(openings, draft), findings)
             if turn:
                 return turn
         reply = Draft()
@@ -164,32 +165,32 @@ class TurnWriter:
             start = _start_value(self._format, check.tool["name"], current.arguments, name)
             if len(start) >= self._decoding.limit:
                 return check
-            draft = self._write_call([], Draft(start, [0.0] * len(start)))
+            draft = self._write_call(Openings({}, {}), Draft(start, [0.0] * len(start)))
             calls = self._read_calls(draft)[:1]
             if not calls or not (current := self._check_calls(calls, draft)[0]).is_copied(name):
                 return check
         return current
 
-    def _open_call(self, starts: Sequence[Sequence[int]]) -> tuple[torch.Tensor, Draft]:
+    def _open_call(self, openings: Openings) -> tuple[torch.Tensor, Draft]:
         """Return the log-probabilities [V] of the turn's first token, and the tokens with which all calls start."""
-        shared = len(commonprefix([list(start[:-1]) for start in starts]))
-        opening = list(starts[0][: min(shared, self._decoding.limit - 1)])
+        shared = commonprefix([start[:-1] for _, start in openings.list_rests([])])
+        opening = list(shared[: self._decoding.limit - 1])
         if not (opening and self._reader.can_crop):
             return self._reader.read(self._prompt)[0], Draft()
         states = self._reader.read_states([*self._prompt, *opening], len(opening) + 1)
         first_V, next_V = self._reader.project(states[[0, -1]])
         draft = Draft(opening, [0.0] * len(opening))
-        draft.add(_choose_within(starts, next_V, opening), next_V)
+        draft.add(openings.choose(next_V, opening), next_V)
         return first_V, draft
 
-    def _write_call(self, starts: Sequence[Sequence[int]], draft: Draft) -> Draft:
+    def _write_call(self, openings: Openings, draft: Draft) -> Draft:
         def guess(ids: Sequence[int]) -> Sequence[int]:
-            rests = [start[len(ids) :] for start in starts if list(start[: len(ids)]) == list(ids)]
-            return rests[min(1, len(rests) - 1)] if any(rests) else self._guess(ids)
+            rests = [rest for _, rest in openings.list_rests(ids)]
+            return (
+                rests[min(1, len(rests) - 1)] if any(rests) else self._guess(ids)
+            )  # the first has no arguments
 
-        extend_draft(
-            self._reader, self._prompt, draft, partial(_choose_within, starts), guess, self._is_finished
-        )
+        extend_draft(self._reader, self._prompt, draft, openings.choose, guess, self._is_finished)
         return draft
 
     def _write_reply(self, draft: Draft) -> Draft:
@@ -241,15 +242,6 @@ def _start_value(tool_format: ToolFormat, tool: str, before: Arguments, name: st
     values: list[object] = ["text", 1, []]
     calls = ({"name": tool, "arguments": before | {name: value}} for value in values)
     return list(commonprefix([encode_turn(tool_format, Message("assistant", "", [call])) for call in calls]))
-
-
-def _choose_within(starts: Sequence[Sequence[int]], logprobs_V: torch.Tensor, ids: Sequence[int]) -> int:
-    """Return the likeliest token that continues one of the starts, or any token after a whole one."""
-    rests = [start[len(ids) :] for start in starts if list(start[: len(ids)]) == list(ids)]
-    if not rests or not all(rests):
-        return int(logprobs_V.argmax())
-    allowed = sorted({rest[0] for rest in rests})
-    return allowed[int(logprobs_V[allowed].argmax())]
 
 
 def _ask_for(check: CheckedCall) -> str:

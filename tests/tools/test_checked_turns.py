@@ -202,3 +202,8 @@ def test_a_large_catalogue_shows_few_tools(tmp_path, monkeypatch):
     ]
     assert [text.count("read_sensor") for text in texts[:2]] == [RETRIEVED, 1]
     SKILLS.pop("plant")
+
+
+def test_retrieval_decides_between_tools_that_the_model_confuses(run):
+    encoder_or_skip()
+    assert run.ask("Store the tea.", [call("list_boxes"), STORE], doubt=0.1).calls == STORE.calls

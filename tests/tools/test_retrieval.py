@@ -69,7 +69,7 @@ def encoded(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
             return np.ones((len(batch), 1), dtype=np.float32)
 
     clear_caches()
-    monkeypatch.setattr(retrieval, "_load_encoder", ConstantEncoder)
+    monkeypatch.setattr(retrieval, "load_encoder", ConstantEncoder)
     yield texts
     clear_caches()
 
