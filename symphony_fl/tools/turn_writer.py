@@ -96,8 +96,13 @@ class TurnWriter:
             starts[tool["name"]] = (
                 others if others and tool["parameters"].get("required") else [empty, *others]
             )
-        draft = self._write_call(Openings(starts, weigh_shown(self._conversation)), Draft())
+        openings = Openings(starts, weigh_shown(self._conversation))
+        draft = self._write_call(openings, Draft())
         written = self._read_calls(draft)
+        for name, (start, *_) in () if written else starts.items():
+            is_named = draft.ids[: len(start)] == start[: len(draft.ids)]
+            if is_named and not self._tools[name]["parameters"]["properties"]:  # its name is all of the call
+                return WrittenTurn(self._encode(calls=[{"name": name, "arguments": {}}]), 1.0)
         if not (is_checked and written):
             return WrittenTurn(draft.ids, 1.0)
         calls = []

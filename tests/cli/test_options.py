@@ -102,7 +102,7 @@ def test_the_schema_accepts_bundled_recipes(name: str, validator: jsonschema.Dra
 @pytest.mark.parametrize(
     "values",
     [
-        {"rounds": 0},
+        {"rounds": -1},
         {"roundz": 3},
         {"exchange": {"rule": "epidemik"}},
         {"exchange": {"rule": {"name": "epidemic", "gamma": 0.5}}},

@@ -155,7 +155,7 @@ def test_the_client_limits_the_calls(session):
 def test_a_named_call_is_started_for_the_model(session):
     choice = {"type": "function", "function": {"name": "unlock"}}
     assert read_calls(session.ask([LOOK, UNLOCK], tool_choice=choice)) == UNLOCK.calls
-    response = session.ask([Turn("No."), call("unlock")], tools=[define_tool("unlock")], tool_choice=choice)
+    response = session.ask(Turn("No."), tools=[define_tool("unlock")], tool_choice=choice, max_tokens=4)
     assert read_calls(response) == call("unlock").calls
 
 

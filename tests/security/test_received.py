@@ -125,7 +125,7 @@ def test_partial_recipes_are_not_interpolated(text: str) -> None:
             {"name": "choco", "gamma": 1},
             "exchange.rule.gamma = 1: must be a floating-point number",
         ),
-        ("rounds", 0, "rounds = 0: must be at least 1"),
+        ("rounds", -1, "rounds = -1: must be at least 0"),
     ],
 )
 def test_a_value_has_its_field_s_type_and_bounds(path: str, value: Any, said: str) -> None:
