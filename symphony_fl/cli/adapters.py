@@ -76,7 +76,8 @@ def chat(
 
     recipe = loaded_run.select_recipe(chosen)
     predictor = Predictor.from_run(loaded_run, chosen, skill)
-    predictor = predictor.remove_adapter() if base else predictor.freeze()
+    if base:
+        predictor = predictor.remove_adapter()
     selected = predictor.skill
     policy = loaded_run.policy(chosen)
     if selected is not None or recipe.tasks.rows:

@@ -20,12 +20,15 @@ class ChatSession:
 
     def answer(self, text: str) -> Prediction:
         """Return the answer to the next line. If the context is full, the oldest messages are left out."""
+        predictor = self._predictor
         messages = [*self._messages, {"role": "user", "content": text}]
-        starts = [index for index, message in enumerate(messages) if message["role"] == "user"]
-        for start in starts:
-            is_alone = start == starts[-1]
-            prediction = self._predictor(text if is_alone else messages[start:], constrain=self._constrain)
+        for start in (index for index, message in enumerate(self._messages) if message["role"] == "user"):
+            prediction = predictor(messages[start:], constrain=self._constrain)
             if prediction.confidence is not None:
-                self._messages = prediction.messages
                 break
+        else:
+            (prediction,) = predictor.answer_all(
+                [text], predictor.render_text, constrain=self._constrain, max_new_tokens=None
+            )
+        self._messages = prediction.messages or self._messages
         return prediction
