@@ -25,6 +25,7 @@ from symphony_fl.sources.tools.environments.limits import choose_limits
 from symphony_fl.sources.tools.environments.skill import EnvironmentSkill
 from symphony_fl.sources.tools.environments.source import (
     Environments,
+    check_count,
     check_servers,
     choose_warm_start,
     load_format,
@@ -93,6 +94,8 @@ class Tools(Environments):
             toolsets = skill.load_toolkit().signatures.values()
         except SkillError as error:
             raise LocalRecipeError(str(error)) from None
+        if not plan.given.get("checks", not plan.recipe.rounds):
+            check_count(skill.load_toolkit())
         values: Values = choose_limits(
             plan.model, tool_format, toolsets, skill.load_rows().examples, thinking=False
         )
@@ -100,7 +103,8 @@ class Tools(Environments):
             values["cells"] = "invented"
         if plan.given.get("levels") != "none":
             values["kinds"] = [UNSERVED, INCOMPLETE, *skill.tool_names][:MAX_KINDS]
-        values["checks"] = True
+        if not plan.recipe.rounds:  # self-play has been tuned and measured without the starter and the checks
+            values["checks"] = True
         return {"rows": [values | _choose_start(plan, tool_format) | plan.given]}
 
     def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
@@ -260,10 +264,10 @@ def _build_skill(recipe: Recipe) -> ToolSkill:
 
 
 def _choose_start(plan: PlanContext, tool_format: ToolFormat) -> Values:
-    """Return the options of `tasks.rows` that select the starter, if the adapter can hold one."""
+    """Return the options of `tasks.rows` that select the starter, by default only without rounds."""
     adapter = plan.recipe.adapter
-    is_declined = plan.given.get("warm_start") == 0 or plan.given.get("warm_start_tools", STARTER) != STARTER
-    if is_declined or adapter.start or adapter.kind != "lora":
+    wanted = plan.given.get("warm_start_tools", "" if plan.recipe.rounds else STARTER)
+    if wanted != STARTER or plan.given.get("warm_start") == 0 or adapter.start or adapter.kind != "lora":
         return choose_warm_start(plan, tool_format)
     return {"warm_start": count_steps(plan.recipe.model.name), "warm_start_tools": STARTER}
 

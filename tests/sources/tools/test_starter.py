@@ -38,10 +38,12 @@ def tools(tmp_path):
 
 
 def plan(model, tools, *overrides):
-    return plan_episodes(model, [], "tasks.rows.warm_start=4", *overrides, tools=tools)
+    return plan_episodes(
+        model, [], "tasks.rows.warm_start=4", "tasks.rows.warm_start_tools=starter", *overrides, tools=tools
+    )
 
 
-def test_a_run_on_tools_starts_from_the_starter_by_default(model, tools):
+def test_a_run_without_rounds_starts_from_the_starter_by_default(model, tools):
     lines = []
     recipe = plan_training(
         TrainRequest([], model, rows={"tools": tools}, overrides=["rounds=0"]), lines.append
@@ -49,7 +51,8 @@ def test_a_run_on_tools_starts_from_the_starter_by_default(model, tools):
     rows = recipe.tasks.rows[0]
     assert (recipe.agents, rows.warm_start_tools, rows.warm_start, rows.checks) == (1, "starter", 72, True)
     assert "trained once for this model" in "".join(lines)
-    assert find_starter(plan_episodes(model, [], tools=tools)) is None
+    trained = plan_training(TrainRequest([], model, rows={"tools": tools}), lines.append)
+    assert find_starter(trained) is None and not trained.tasks.rows[0].checks
 
 
 def test_a_model_trains_its_starter_once_for_all_tools_and_seeds(model, tools, tmp_path, monkeypatch):

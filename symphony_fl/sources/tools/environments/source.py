@@ -96,7 +96,7 @@ class Environments(Source):
             toolkit = skill.load_toolkit()
         except SkillError as error:
             raise LocalRecipeError(str(error)) from None
-        _check_count(toolkit)
+        check_count(toolkit)
         examples = sets[0].examples
         has_reward = toolkit.has_reward
         sample = examples[:: -(-len(examples) // SAMPLE_ROWS)]
@@ -315,12 +315,12 @@ def choose_warm_start(plan: PlanContext, tool_format: ToolFormat) -> Values:
     return values
 
 
-def _check_count(toolkit: Toolkit) -> None:
+def check_count(toolkit: Toolkit) -> None:
     """Raise RecipeError if a prompt would show too many tools."""
     if (count := max(map(len, toolkit.signatures.values()))) > MAX_UNRETRIEVED:
         raise LocalRecipeError(
             f"--tools: {count} tools, but this run shows all in each prompt, and takes at most {MAX_UNRETRIEVED}; "
-            "name fewer, or train on the tools alone, without rows or --env"
+            "name fewer, or give the tools alone, with --rounds 0 or tasks.rows.checks=true"
         )
 
 
