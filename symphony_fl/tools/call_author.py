@@ -8,8 +8,7 @@ from itertools import accumulate, pairwise
 from os.path import commonprefix
 
 from symphony_fl.learning.model.sequence_reader import SequenceReader
-from symphony_fl.tools.conversation import Conversation, encode_turn
-from symphony_fl.tools.messages import Message
+from symphony_fl.tools.conversation import Conversation, encode_call
 from symphony_fl.tools.speculation import Draft
 from symphony_fl.tools.tool import Arguments
 
@@ -53,8 +52,8 @@ class CallAuthor:
     def choose(self, before: Arguments, name: str, values: Sequence[str]) -> str:
         """Return the value of a parameter with which the call is likeliest."""
         prompt = self._conversation.ids
-        calls = ({"name": self._tool, "arguments": before | {name: value}} for value in values[:MAX_OPTIONS])
-        turns = [encode_turn(self._conversation.format, Message("assistant", "", [call])) for call in calls]
+        tool_format = self._conversation.format
+        turns = [encode_call(tool_format, self._tool, before | {name: one}) for one in values[:MAX_OPTIONS]]
         context = self._reader.context
         if len(turns) == 1 or (context is not None and len(prompt) + max(map(len, turns)) > context):
             return values[0]

@@ -6,7 +6,7 @@ episode, so a longer conversation extends a shorter one.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import date
 from functools import cached_property
@@ -100,6 +100,11 @@ def encode_turn(tool_format: ToolFormat, message: Message) -> list[int]:
     return tool_format.write_turn(
         Turn(tool_format.escape(message.text), _escape(tool_format, list(message.calls)))
     )
+
+
+def encode_call(tool_format: ToolFormat, name: str, arguments: Mapping[str, Any]) -> list[int]:
+    """Return the tokens of a turn that is one call."""
+    return encode_turn(tool_format, Message("assistant", "", [{"name": name, "arguments": arguments}]))
 
 
 def _alternate_turns(messages: Sequence[Message]) -> list[Message]:

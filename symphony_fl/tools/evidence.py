@@ -1,4 +1,4 @@
-"""What a conversation has stated: its words, and the dates, times and numbers that a library reads in it."""
+"""The words of a conversation, and the dates, times and numbers that a library reads in it."""
 
 from __future__ import annotations
 

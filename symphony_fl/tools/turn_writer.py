@@ -23,7 +23,7 @@ import torch
 
 from symphony_fl.learning.model.sequence_reader import SequenceReader
 from symphony_fl.tools.call_author import CallAuthor
-from symphony_fl.tools.conversation import Conversation, encode_turn
+from symphony_fl.tools.conversation import Conversation, encode_call, encode_turn
 from symphony_fl.tools.decision import MIN_LOG_ODDS, Findings, estimate_call
 from symphony_fl.tools.evidence import Evidence
 from symphony_fl.tools.formats import ToolFormat, Turn
@@ -102,7 +102,7 @@ class TurnWriter:
         for name, (start, *_) in () if written else starts.items():
             is_named = draft.ids[: len(start)] == start[: len(draft.ids)]
             if is_named and not self._tools[name]["parameters"]["properties"]:  # its name is all of the call
-                return WrittenTurn(self._encode(calls=[{"name": name, "arguments": {}}]), 1.0)
+                return WrittenTurn(encode_call(self._format, name, {}), 1.0)
         if not (is_checked and written):
             return WrittenTurn(draft.ids, 1.0)
         calls = []
@@ -238,15 +238,14 @@ def _list_starts(tool_format: ToolFormat, signature: str) -> list[list[int]]:
 
     required = tool["parameters"].get("required", ())
     names = sorted(tool["parameters"]["properties"], key=lambda name: name not in required)
-    empty = encode_turn(tool_format, Message("assistant", "", [{"name": tool["name"], "arguments": {}}]))
+    empty = encode_call(tool_format, tool["name"], {})
     return [empty[:-1], *(_start_value(tool_format, tool["name"], {}, name) for name in names)]
 
 
 def _start_value(tool_format: ToolFormat, tool: str, before: Arguments, name: str) -> list[int]:
     """Return the tokens of a call up to a parameter's value, which may be of any type."""
     values: list[object] = ["text", 1, []]
-    calls = ({"name": tool, "arguments": before | {name: value}} for value in values)
-    return list(commonprefix([encode_turn(tool_format, Message("assistant", "", [call])) for call in calls]))
+    return list(commonprefix([encode_call(tool_format, tool, before | {name: value}) for value in values]))
 
 
 def _ask_for(check: CheckedCall) -> str:

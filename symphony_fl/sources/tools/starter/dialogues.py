@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from datetime import date
 from typing import Any
 
+from symphony_fl.data.tool_calls import read_calls
 from symphony_fl.sources.tools.starter.location import find_data
 from symphony_fl.tools.messages import Message
 from symphony_fl.tools.short_calls import Call
@@ -54,11 +55,7 @@ def _read_dialogue(values: Mapping[str, Any]) -> Dialogue:
             messages[-1] = replace(messages[-1], results=(*messages[-1].results, result))
             continue
         if "pending" in message:
-            pending[len(messages)] = _read_call(message["pending"])
-        calls = list(map(_read_call, message.get("tool_calls", ())))
+            (pending[len(messages)],) = read_calls(message["pending"])
+        calls = read_calls(message.get("tool_calls", []))
         messages.append(Message(message["role"], message.get("content", ""), calls))
     return Dialogue(date.fromisoformat(values["today"]), messages, pending)
-
-
-def _read_call(values: Mapping[str, Any]) -> Call:
-    return {"name": values["name"], "arguments": values["arguments"]}
