@@ -436,7 +436,15 @@ def test_importing_the_server_loads_no_torch() -> None:
 def test_importing_the_tools_loads_no_torch() -> None:
     heavy = {
         f"symphony_fl.tools.{name}"
-        for name in ("formats", "conversation", "turn_writer", "speculation", "call_author", "tool_choice")
+        for name in (
+            "formats",
+            "conversation",
+            "turn_writer",
+            "speculation",
+            "guesses",
+            "call_author",
+            "tool_choice",
+        )
     }
     names = ", ".join(_modules("symphony_fl/tools").keys() - heavy)
     code = f"import sys, {names}; print('torch' in sys.modules)"

@@ -14,5 +14,6 @@ decision.py     the probability that a turn should be a call
 formats.py      tools, calls and results in the model's own format, or in ours (short_calls.py)
 conversation.py a conversation as tokens
 tool_choice.py  the choice of a tool, by the model and the retrieval
-turn_writer.py  the next turn, with checked calls; speculation.py: its decoding; call_author.py: its values' odds
+turn_writer.py  the next turn, with checked calls; call_author.py: its values' odds
+speculation.py  its decoding, which verifies those of guesses.py
 """

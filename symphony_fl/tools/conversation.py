@@ -98,7 +98,7 @@ def append_message(tool_format: ToolFormat, ids: list[int], message: Message) ->
 def encode_turn(tool_format: ToolFormat, message: Message) -> list[int]:
     """Return the tokens with which the model would write an assistant's message."""
     return tool_format.write_turn(
-        Turn(tool_format.escape(message.text), _escape(tool_format, list(message.calls)))
+        Turn(tool_format.escape(message.text), tool_format.escape(list(message.calls)))
     )
 
 
@@ -125,12 +125,3 @@ def _alternate_turns(messages: Sequence[Message]) -> list[Message]:
 def _join(ids: list[int], following: list[int]) -> list[int]:
     """Append the tokens that follow a turn. Some models end their turn with the first of them."""
     return ids + (following[1:] if following[:1] == ids[-1:] else following)
-
-
-def _escape(tool_format: ToolFormat, value: Any) -> Any:
-    """Return a JSON value whose texts cannot end a message or pose as a call."""
-    if isinstance(value, dict):
-        return {tool_format.escape(key): _escape(tool_format, item) for key, item in value.items()}
-    if isinstance(value, list):
-        return [_escape(tool_format, item) for item in value]
-    return tool_format.escape(value) if isinstance(value, str) else value

@@ -162,9 +162,9 @@ class ToolFormat:
         turn = self.read_turn(ids[:length], self._encode(prompt.text), prompt.tools)
         return f"{turn.text}\n{format_calls(turn.calls)}".strip() if turn.calls else None
 
-    def escape(self, text: str) -> str:
-        """Break up all tags by which a text could end its message or pose as a call or a result."""
-        return with_plain_text(text, self._tags)
+    def escape[T](self, value: T) -> T:
+        """Break up all tags by which a text, or one in a JSON value, could end its message or pose as a call."""
+        return with_plain_text(value, self._tags)
 
     @cached_property
     def _tags(self) -> list[str]:

@@ -1,36 +1,35 @@
 """The choice of a tool. A small model commits to a name by its first word, such as "find" or "search", so each token is
 weighed by the retrieval's probability of the tools that it leads to.
 
-In a large catalogue, reading a tool's schema takes longer than a whole request, so each tool's own prompt is read once
-and cached. The model chooses among the retrieved tools in a prompt that is assembled from those. That is too inexact
-for the arguments, which it then writes in the chosen tool's own prompt.
+In a large catalogue, reading a tool's schema takes longer than a whole request, so a prompt shows one tool, and stays
+cached. If the retrieval is unsure, the model's readiness to call in each candidate's prompt decides.
 
 Shapes: V vocabulary.
 """
 
 from __future__ import annotations
 
+import json
 import logging
 import math
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
-from os.path import commonprefix
 
 import torch
 
 from symphony_fl.learning.model.modules.hub import NotDownloaded
-from symphony_fl.learning.model.sequence_reader import Piece, SequenceReader
+from symphony_fl.learning.model.sequence_reader import SequenceReader
 from symphony_fl.tools.conversation import Conversation
-from symphony_fl.tools.messages import Message
 from symphony_fl.tools.retrieval import load_encoder, weigh_tools
-from symphony_fl.tools.tool import Signature
 
 logger = logging.getLogger(__name__)
 
 PRIOR_WEIGHT = 0.5  # of the retrieval's log-probability, beside the model's
-DOMINANT = 0.97  # share of the retrieved tools' probability from which the model is not asked
+CANDIDATES = 3  # of a large catalogue, each of which costs a reading of the conversation
+MIN_SHARE = 0.1  # of the likeliest tool's probability, from which another is a candidate
+CALL_WEIGHT = 0.5  # of the model's log-odds of calling a candidate, beside the retrieval's log-probability
 
 
 @dataclass(frozen=True)
@@ -86,58 +85,31 @@ def _has_encoder() -> bool:
 
 
 def narrow_conversation(reader: SequenceReader, conversation: Conversation) -> Conversation:
-    """Prepare the reader for the conversation, and return it; with a large catalogue, with only the chosen tool."""
-    shown = conversation.shown
-    if len(shown) == len(conversation.tools):
-        reader.assemble(())
-        return conversation
-    priors = weigh_shown(conversation)
-    name = max(priors, key=priors.__getitem__)
-    if priors[name] < DOMINANT * sum(priors.values()):
-        reader.assemble(_list_pieces(conversation, shown))
-        name = _choose_name(reader, conversation, priors)
-    narrowed = replace(conversation, tools=[tool for tool in shown if tool["name"] == name])
-    reader.assemble(_list_pieces(conversation, narrowed.tools))
-    return narrowed
+    """Return the conversation, with only the chosen tool of a large catalogue, and prepare the reader for it."""
+    if len(conversation.shown) < len(conversation.tools):
+        priors = weigh_shown(conversation)
+        likeliest = sorted(conversation.shown, key=lambda tool: -priors[tool["name"]])[:CANDIDATES]
+        candidates = [
+            replace(conversation, tools=[tool])
+            for tool in likeliest
+            if priors[tool["name"]] >= MIN_SHARE * max(priors.values())
+        ]
+        conversation = candidates[0]
+        if len(candidates) > 1:
+            conversation = max(candidates, key=lambda one: _rate_candidate(reader, one, priors))
+    _select_sequence(reader, conversation)
+    return conversation
 
 
-def _list_pieces(conversation: Conversation, tools: Sequence[Signature]) -> list[Piece]:
-    """Return the prompt with these tools up to the user's words, as pieces of each tool's own prompt."""
-    systems = [message for message in conversation.messages if message.role == "system"]
-
-    def encode(tools: Sequence[Signature], request: str = "a") -> list[int]:
-        return conversation.encode([*systems, Message("user", request)], tools)
-
-    def count_shared(*prompts: list[int]) -> int:
-        return len(commonprefix(prompts))
-
-    first = tools[0]
-    other = first | {"name": "0"}
-    own = [encode([tool]) for tool in tools]
-    request = len(own[0]) - count_shared(own[0], encode([first], "0"))
-    sources = [tuple(ids[:-request]) for ids in own]
-    if len(tools) == 1:
-        return [(sources[0], 0, len(sources[0]))]
-    pair = encode([first, other])
-    end = count_shared(own[0], pair)
-    before_name = count_shared(pair, encode([first, first])) - end
-    start = count_shared(own[0], encode([other])) - before_name
-    closing = len(sources[0]) - end
-    pieces = [(source, start, len(source) - closing) for source in sources]
-    if not all(0 <= start < stop for _, _, stop in pieces) or closing < 0:  # such as tools after the request
-        return []
-    return [(sources[0], 0, start), *pieces, (sources[-1], len(sources[-1]) - closing, len(sources[-1]))]
+def _rate_candidate(reader: SequenceReader, conversation: Conversation, priors: Mapping[str, float]) -> float:
+    """Return the score of a conversation's only tool."""
+    name = conversation.tools[0]["name"]
+    _select_sequence(reader, conversation)
+    probability = reader.read(conversation.ids)[0, conversation.format.start_call(name)[0]].exp()
+    return math.log(priors[name]) + CALL_WEIGHT * float(probability.logit(eps=1e-6))
 
 
-def _choose_name(reader: SequenceReader, conversation: Conversation, priors: Mapping[str, float]) -> str:
-    """Return the tool that a call would name."""
-    starts = {name: conversation.format.start_call(name) for name in priors}
-    openings = Openings({name: [start] for name, start in starts.items()}, priors)
-    while len(starts) > 1:
-        shared = len(commonprefix(list(starts.values())))
-        ids = next(iter(starts.values()))[:shared]
-        if ids in starts.values() or len(conversation.ids) + shared > (reader.context or math.inf):
-            break
-        token = openings.choose(reader.read([*conversation.ids, *ids])[0], ids)
-        starts = {name: start for name, start in starts.items() if start[shared] == token}
-    return max(starts, key=priors.__getitem__)
+def _select_sequence(reader: SequenceReader, conversation: Conversation) -> None:
+    """Continue the last sequence with the same start."""
+    systems = [message.text for message in conversation.messages if message.role == "system"]
+    reader.select(json.dumps([systems, conversation.shown]))

@@ -28,9 +28,10 @@ from symphony_fl.tools.decision import MIN_LOG_ODDS, Findings, estimate_call
 from symphony_fl.tools.evidence import Evidence
 from symphony_fl.tools.formats import ToolFormat, Turn
 from symphony_fl.tools.grounding import CheckedCall
+from symphony_fl.tools.guesses import Guesser
 from symphony_fl.tools.messages import Message
 from symphony_fl.tools.short_calls import Call
-from symphony_fl.tools.speculation import Choose, Draft, Guesser, extend_draft
+from symphony_fl.tools.speculation import Choose, Draft, extend_draft
 from symphony_fl.tools.tool import Arguments
 from symphony_fl.tools.tool_choice import Openings, narrow_conversation, weigh_shown
 
@@ -79,9 +80,7 @@ class TurnWriter:
         self._tools = {tool["name"]: tool for tool in conversation.shown}
         self._after_results = bool(conversation.messages[-1].calls)
         self._evidence = Evidence(conversation.messages, conversation.today)
-        self._guess = Guesser(
-            self._format, conversation.shown, f"{conversation.today}\n{self._evidence.text}"
-        )
+        self._guess = Guesser(self._format, conversation.shown, self._evidence)
 
     def write_freely(self) -> WrittenTurn:
         """Return the turn as the model writes it, with the geometric mean of its tokens' probabilities."""

@@ -19,10 +19,8 @@ from tool_runs import define_tool
 import symphony_fl as sf
 from symphony_fl.cli.main import main
 from symphony_fl.gateways.app import create_app, parts_of
-from symphony_fl.learning.model.sequence_reader import SequenceReader
 from symphony_fl.learning.model.text_model import load_text_model
 from symphony_fl.learning.skills import SKILLS
-from symphony_fl.tools.conversation import RETRIEVED
 from symphony_fl.tools.formats import Turn, choose_tool_format
 
 SHELF = '''
@@ -181,26 +179,20 @@ def test_the_gateway_checks_the_same_prompt(run):
         assert client.chat.completions.create(**request, tool_choice="required").choices[0].message.tool_calls
 
 
-def test_a_large_catalogue_shows_few_tools(tmp_path, monkeypatch):
+def test_a_large_catalogue_shows_one_tool(tmp_path):
     encoder_or_skip()
     tools = [define_tool(f"read_sensor_{number}", unit="string") for number in range(199)]
+    tools += [define_tool(f"open_gate_{letter}") for letter in "xy"]
     (file := tmp_path / "plant.json").write_text(
         json.dumps([*tools, define_tool("water_ferns", litres="integer")])
     )
     run = Run(tmp_path, save_chat_model(tmp_path / "model", "smollm2"), str(file))
     wanted = call("water_ferns", litres=3)
     assert run.ask("Water the ferns with 3 litres.", wanted).calls == wanted.calls
-    assert run.last_prompt.count("read_sensor") < RETRIEVED
-    pieces = []
-    assemble = SequenceReader.assemble
-    monkeypatch.setattr(
-        SequenceReader, "assemble", lambda self, own: pieces.append(own) or assemble(self, own)
-    )
-    assert sf.load(run.folder)("Read a sensor.").confidence is not None
-    texts = [
-        run.format.tokenizer.decode([t for ids, start, end in own for t in ids[start:end]]) for own in pieces
-    ]
-    assert [text.count("read_sensor") for text in texts[:2]] == [RETRIEVED, 1]
+    assert "read_sensor" not in run.last_prompt
+    for wanted in (call("open_gate_x"), call("open_gate_y")):  # the retrieval cannot tell them apart
+        assert run.ask("Open the gate.", wanted).calls == wanted.calls
+        assert run.last_prompt.count("open_gate") == 1
     SKILLS.pop("plant")
 
 

@@ -18,7 +18,7 @@ import gc
 import hashlib
 import logging
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -52,7 +52,7 @@ if TYPE_CHECKING:
 
 logger = logging.getLogger(__name__)
 
-KEPT_ADAPTERS = 2  # whose last sequence stays cached
+KEPT_ADAPTERS = 2  # whose last sequences stay cached
 _STREAM = 0x41  # separates the adapter's random stream from others drawn from the same seed
 
 
@@ -103,7 +103,7 @@ class Policy:
         self._adapters: dict[str, LayerAdapter] | None = None
         self._modules: PeftModel | None = None
         self._adapter_is_on = True
-        self._kept: dict[object, KeptSequence] = {}
+        self._kept: dict[object, dict[Hashable, KeptSequence]] = {}
         self._observer: Observer | None = None
         self._shared_prefix: SharedPrefix | None = None
         with torch.random.fork_rng(devices=[]):  # A is drawn from the global generator
@@ -156,13 +156,13 @@ class Policy:
         """
         self._check_views()
         forward = self._build_forward(train, common_start)
-        forward.recall = self._recall_sequence
+        forward.recall = self._recall_sequences
         return forward
 
-    def _recall_sequence(self) -> KeptSequence:
+    def _recall_sequences(self) -> dict[Hashable, KeptSequence]:
         """Return what was read with the current adapter, if that is one of the last `KEPT_ADAPTERS`."""
         key = hashlib.sha256(self.get()).digest(), self._adapter_is_on, self._frozen_seed
-        kept = self._kept[key] = self._kept.pop(key, KeptSequence())
+        kept = self._kept[key] = self._kept.pop(key, {})
         for stale in list(self._kept)[:-KEPT_ADAPTERS]:
             del self._kept[stale]
         return kept

@@ -6,7 +6,7 @@ The implementation on transformers' modules is in `modules/module_forward.py`.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from functools import cached_property
@@ -73,15 +73,10 @@ class Forward(Protocol):
 
 @dataclass
 class KeptSequence:
-    """The last sequence that `sequence_reader.py` has read with one adapter, and the `pieces` at its start, if any.
-
-    `sources` holds the keys and values of the sequences from which recent pieces were taken.
-    """
+    """A sequence that `sequence_reader.py` has read, and its keys and values."""
 
     ids: list[int] = field(default_factory=list)
     cache: Any = None
-    pieces: list[tuple[tuple[int, ...], int, int]] = field(default_factory=list)
-    sources: dict[tuple[int, ...], torch.Tensor] = field(default_factory=dict)
 
 
 class BudgetedForward(Forward, ABC):
@@ -93,14 +88,14 @@ class BudgetedForward(Forward, ABC):
     trains_head : whether the output layer has trained parameters.
     reads_trees : whether `read_rows` takes a boolean mask [B, 1, n, n] of the tokens that each token attends to.
     shares_cache : whether the cache stores the common start of its rows once.
-    recall : returns what earlier passes with the same adapter have kept.
+    recall : returns the sequences that earlier passes with the same adapter have kept, by key, the oldest first.
     """
 
     forks_cache: bool = True
     reads_trees: bool = False
     shares_cache: bool = False
     trains_head: bool
-    recall: Callable[[], KeptSequence] = KeptSequence
+    recall: Callable[[], dict[Hashable, KeptSequence]] = dict
 
     @cached_property
     def shape(self) -> ModelShape:

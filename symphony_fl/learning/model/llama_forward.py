@@ -419,12 +419,6 @@ def _apply_rotary(x: torch.Tensor, rotation: tuple[torch.Tensor, torch.Tensor]) 
     return torch.addcmul(x * cos, x.roll(x.shape[-1] // 2, dims=-1), sin)
 
 
-def shift_keys(llama: Llama, keys: torch.Tensor, offsets: torch.Tensor) -> torch.Tensor:
-    """Return cached keys [..., n, D] as if each token's position were larger by its offset [n]."""
-    cos, sin = (one[0, :, 0] / llama.attention_scaling for one in _compute_rotary(llama, offsets[None]))
-    return _apply_rotary(keys, (cos, sin))
-
-
 def _build_attention_bias(mask: torch.Tensor, new: int) -> torch.Tensor:
     """Return the additive attention mask [B, 1, 1, n, L].
 

@@ -10,9 +10,9 @@ text.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
 
 import tokenizers
 import torch
@@ -131,11 +131,17 @@ def left_padded(rows: Sequence[Sequence[int]], padding: int) -> tuple[torch.Tens
     return ids, mask
 
 
-def with_plain_text(text: str, special: Iterable[str]) -> str:
-    """Break special tokens in a text with a space, so that they stay plain text inside a chat template."""
-    for token in special:
-        text = text.replace(token, f"{token[0]} {token[1:]}")
-    return text
+def with_plain_text[T](value: T, special: Collection[str]) -> T:
+    """Break special tokens with a space in a text, or in all texts of a JSON value, so that they stay plain text."""
+    plain: Any = value
+    if isinstance(value, dict):
+        plain = {with_plain_text(key, special): with_plain_text(one, special) for key, one in value.items()}
+    elif isinstance(value, list):
+        plain = [with_plain_text(one, special) for one in value]
+    elif isinstance(value, str):
+        for token in special:
+            plain = plain.replace(token, f"{token[0]} {token[1:]}")
+    return cast("T", plain)
 
 
 def check_tokens(tokenizer: Tokenizer, vocabulary: int) -> None:

@@ -88,7 +88,7 @@ class TaskForm:
         prefill = task.example.prefill if task.example else ""
         if prefill:
             prefill = with_plain_text(
-                prefill, (token for token in _list_special(base) if token not in MARKERS)
+                prefill, [token for token in _list_special(base) if token not in MARKERS]
             )
             if (
                 own := to_model_tags(base.tokenizer, prefill)
@@ -162,7 +162,7 @@ class TaskForm:
         special = _list_special(base)  # only the template may end a message and begin another
         messages = [one | {"content": with_plain_text(one["content"], special)} for one in messages]
         if tools and any(map(str([messages, tools]).__contains__, special)):  # tools and calls are text too
-            messages, tools = _escape_texts([messages, tools], special)
+            messages, tools = with_plain_text([messages, tools], special)
         if messages[0]["role"] == "system" and not self._supports_system(base, messages):
             messages = _merge_system(messages)
         try:
@@ -237,15 +237,6 @@ def _list_special(base: Base | TextModel) -> list[str]:
         for token in base.transformers_tokenizer().added_tokens_decoder.values()
         if token.special
     ]
-
-
-def _escape_texts(value: Any, special: Sequence[str]) -> Any:
-    """Return a JSON value with the special tokens in all its texts broken up."""
-    if isinstance(value, dict):
-        return {_escape_texts(key, special): _escape_texts(item, special) for key, item in value.items()}
-    if isinstance(value, list):
-        return [_escape_texts(item, special) for item in value]
-    return with_plain_text(value, special) if isinstance(value, str) else value
 
 
 def _prepend_system(messages: Messages, system: str) -> Messages:

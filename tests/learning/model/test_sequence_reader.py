@@ -30,9 +30,9 @@ def read_anew(policy, ids, **options):
         return policy.model(torch.tensor([ids]), **options).logits[0].log_softmax(dim=1)
 
 
-def read(policy, ids, count=1):
+def read(policy, ids, count=1, key=""):
     with open_reader(policy.forward(train=False), 32) as reader:
-        reader.assemble(())
+        reader.select(key)
         return reader.read(ids, count)
 
 
@@ -66,6 +66,7 @@ def test_guesses_do_not_change_the_tokens(policy):
 def test_a_request_reads_only_its_new_tokens(tmp_path, monkeypatch):
     policy = load(tmp_path, "llama")
     read(policy, IDS)
+    read(policy, IDS[::-1], key="other")
     forward = policy.forward(train=False)
     lengths = []
     states = forward.states
@@ -73,29 +74,15 @@ def test_a_request_reads_only_its_new_tokens(tmp_path, monkeypatch):
         forward, "states", lambda ids, *rest: lengths.append(ids.shape[1]) or states(ids, *rest)
     )
     with open_reader(forward, 32) as reader:
+        reader.select("")
         reader.read([*IDS[:7], 20])
     assert lengths == [1]
 
 
-@pytest.mark.parametrize("settings", [{}, WIDE], ids=["narrow", "wide"])
-def test_pieces_attend_only_to_their_own_source(tmp_path, settings):
-    policy = load(tmp_path, "llama", **settings)
-    first, second = tuple(IDS[:4]), tuple(IDS[4:8])
-    mask = torch.ones(9, 9, dtype=torch.bool).tril()
-    mask[4:8, :4] = False
-    with open_reader(policy.forward(train=False), 32) as reader:
-        reader.assemble([(first, 0, 4), (second, 0, 4)])
-        assembled = reader.read(IDS)
-    masked = read_anew(policy, IDS, attention_mask=mask[None, None])[-1:]
-    torch.testing.assert_close(assembled, masked, atol=5e-3, rtol=0)
-    torch.testing.assert_close(read(policy, IDS), read_anew(policy, IDS)[-1:], atol=2e-3, rtol=0)
-    assert not torch.allclose(masked, read(policy, IDS), atol=1e-2, rtol=0)
-
-
-def test_cached_sources_are_bounded(tmp_path, monkeypatch):
-    monkeypatch.setattr(sequence_reader, "MAX_SOURCE_BYTES", 4000)
-    forward = load(tmp_path, "llama").forward(train=False)
-    with open_reader(forward, 32) as reader:
-        for token in range(4, 24):
-            reader.assemble([((token, *IDS), 0, 5)])
-    assert 0 < sum(one.nbytes for one in forward.recall().sources.values()) <= 4000
+def test_the_oldest_sequences_are_forgotten(tmp_path, monkeypatch):
+    policy = load(tmp_path, "llama")
+    forward = policy.forward(train=False)
+    monkeypatch.setattr(sequence_reader, "MAX_KEPT_BYTES", 2 * len(IDS) * 4 * forward.shape.cache_width)
+    for key in "abcad":
+        read(policy, IDS, key=key)
+    assert list(forward.recall()) == ["c", "a", "d"]

@@ -135,7 +135,12 @@ def script_turns(form, turns, prompts=None, doubt=8.0):
     def begin(writer, reader, conversation, decoding):
         item = remaining.pop(0) if len(remaining) > 1 else remaining[0]
         options = item if isinstance(item, list) else [item]
-        wanted[:] = [conversation.ids + form.write_turn(turn) for turn in options]
+        wanted[:] = [
+            conversation.encode(conversation.messages, [tool]) + form.write_turn(turn)
+            for turn in options
+            for tool in conversation.shown
+            if tool["name"] in [one["name"] for one in turn.calls]
+        ]
         start(writer, reader, conversation, decoding)  # which may narrow a large catalogue
         wanted[:] = [writer._prompt + form.write_turn(turn) for turn in options]
         if prompts is not None:
@@ -155,6 +160,6 @@ def script_turns(form, turns, prompts=None, doubt=8.0):
     reading = {"read_states": read_states, "project": lambda reader, logits: logits.log_softmax(dim=1)}
     with (
         mock.patch.object(TurnWriter, "__init__", begin),
-        mock.patch.multiple(SequenceReader, assemble=mock.DEFAULT, **reading),
+        mock.patch.multiple(SequenceReader, **reading),
     ):
         yield
