@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Sequence
-from itertools import accumulate, pairwise
+from itertools import pairwise
 from os.path import commonprefix
 
 from symphony_fl.learning.model.sequence_reader import SequenceReader
@@ -30,9 +30,11 @@ class CallAuthor:
         self._reader = reader
         self._conversation = conversation
         self._tool = tool
-        self._pieces = [conversation.format.tokenizer.decode([token]).casefold() for token in draft.ids]
+        decode = conversation.format.tokenizer.decode
+        self._text = decode(draft.ids).casefold()
+        # A character may span several tokens, so none is decoded alone.
+        self._ends = [len(decode(draft.ids[:count]).casefold()) for count in range(len(draft.ids) + 1)]
         self._logprobs = draft.logprobs
-        self._text = "".join(self._pieces)
         self.start = self._text.find(tool.casefold(), start) + len(tool)
 
     def rate(self, name: str, value: object, *, with_name: bool) -> float:
@@ -45,8 +47,7 @@ class CallAuthor:
         last = first + max(1, len(spelling))
         if with_name and key >= 0:
             first = key - SEPARATOR
-        spans = pairwise(accumulate(map(len, self._pieces), initial=0))
-        pairs = zip(spans, self._logprobs, strict=True)
+        pairs = zip(pairwise(self._ends), self._logprobs, strict=True)
         return math.exp(sum(logprob for (start, end), logprob in pairs if start < last and end > first))
 
     def choose(self, before: Arguments, name: str, values: Sequence[str]) -> str:

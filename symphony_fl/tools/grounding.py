@@ -16,6 +16,7 @@ from symphony_fl.tools.evidence import NUMBER, Evidence, list_leaves, list_words
 from symphony_fl.tools.tool import Arguments, Signature
 
 CERTAIN = 0.8  # probability of a value in other words
+QUALIFIED = 0.5  # probability of a stated value with an addition after a comma, such as a city's state
 COMPOSED_WORDS = 4  # from which a text is the model's own work, such as a query or a message
 LARGE_NUMBER = 100  # from which small models misread a number in words
 UNIT_FACTORS = (100, 1000)  # by which such a number may be converted, as to cents
@@ -154,11 +155,16 @@ class CheckedCall:
             leaf
             for leaf in unstated
             if leaf == str(self._evidence.today)
-            or self._author.rate(name, leaf, with_name=with_name) < CERTAIN
+            or self._author.rate(name, leaf, with_name=with_name) < self._choose_threshold(leaf)
         ]
         is_stated = 2 * len(guessed) <= len(leaves)
         self.is_inferred |= is_stated and bool(unstated)
         return is_stated
+
+    def _choose_threshold(self, value: object) -> float:
+        """Return the probability from which a value counts, although the conversation lacks its words."""
+        head, comma, _ = str(value).partition(", ")
+        return QUALIFIED if comma and self._evidence.measure_share(head) == 1 else CERTAIN
 
     def _is_mentioned(self, name: str, value: object) -> bool:
         evidence = self._evidence

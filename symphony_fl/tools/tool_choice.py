@@ -26,7 +26,6 @@ from symphony_fl.tools.retrieval import load_encoder, weigh_tools
 
 logger = logging.getLogger(__name__)
 
-PRIOR_WEIGHT = 0.5  # of the retrieval's log-probability, beside the model's
 CANDIDATES = 3  # of a large catalogue, each of which costs a reading of the conversation
 MIN_SHARE = 0.1  # of the likeliest tool's probability, from which another is a candidate
 CALL_WEIGHT = 0.5  # of the model's log-odds of calling a candidate, beside the retrieval's log-probability
@@ -57,9 +56,7 @@ class Openings:
         masses: dict[int, float] = defaultdict(lambda: 1e-9)
         for name, token in dict.fromkeys((name, rest[0]) for name, rest in rests):
             masses[token] += self.priors[name]
-        return max(
-            masses, key=lambda token: float(logprobs_V[token]) + PRIOR_WEIGHT * math.log(masses[token])
-        )
+        return max(masses, key=lambda token: float(logprobs_V[token]) + math.log(masses[token]))
 
 
 def weigh_shown(conversation: Conversation) -> dict[str, float]:

@@ -39,7 +39,7 @@ DECLINE = "I cannot do that with my tools."
 MAX_NAMED = 3  # missing values in one question
 MAX_CHOICES = 6  # that a question lists
 MAX_REMINDERS = 2  # required parameters that the model has skipped, and is made to write
-REMINDER_LOG_ODDS = -3.0  # of a call, from which that is worth its time
+REMINDER_LOG_ODDS = -4.0  # of a call, from which that is worth its time
 
 
 class WrittenTurn(NamedTuple):

@@ -1,14 +1,18 @@
 """Checks of a call's arguments against a conversation."""
 
+import math
 from datetime import date
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from symphony_fl.tools.call_author import CallAuthor
 from symphony_fl.tools.evidence import Evidence
 from symphony_fl.tools.grounding import CheckedCall
 from symphony_fl.tools.messages import Message
+from symphony_fl.tools.speculation import Draft
 
 TODAY = date(2024, 5, 7)  # a Tuesday
 TEXT = {"type": "string"}
@@ -77,6 +81,23 @@ def test_a_value_is_kept_corrected_or_missing(text, schema, written, kept):
 def test_a_value_in_other_words_needs_the_models_certainty():
     result = check("pay in dollars", {"currency": TEXT}, {"currency": "USD"}, rates={"currency": 0.95})
     assert result.arguments == {"currency": "USD"} and result.is_inferred
+
+
+@pytest.mark.parametrize(
+    ("text", "rate", "is_kept"), [("Leeds", 0.6, True), ("Leeds", 0.3, False), ("York", 0.6, False)]
+)
+def test_a_stated_value_may_have_a_likely_addition(text, rate, is_kept):
+    result = check(f"ship it to {text}", {"to": TEXT}, {"to": "Leeds, UK"}, rates={"to": rate})
+    assert bool(result.arguments) == is_kept
+
+
+def test_a_value_is_rated_if_its_characters_span_tokens():
+    tokenizer = SimpleNamespace(decode=lambda ids: bytes(ids).decode(errors="replace"))
+    conversation = SimpleNamespace(format=SimpleNamespace(tokenizer=tokenizer))
+    ids = list('act(to="Köln", by="air")'.encode())
+    logprobs = [math.log(0.5) if token in b'l"a' else 0.0 for token in ids]
+    author = CallAuthor(None, conversation, Draft(ids, logprobs), "act", 0)
+    assert author.rate("to", "Köln", with_name=False) == pytest.approx(0.5)
 
 
 def test_today_is_no_default():
