@@ -23,7 +23,7 @@ _ARGUMENT_NAMES = ("arguments", "args", "parameters")
 
 
 @lru_cache(maxsize=8)
-def read_requests(source: RowSource, stamp: Stamp, toolkit: Toolkit) -> RowSet:
+def read_requests(source: RowSource, stamp: Stamp, toolkit: Toolkit, *, is_checked: bool) -> RowSet:
     """Read requests with their calls, or logged conversations. Raises DataError."""
     table = source.read_table()
     if not len(table):
@@ -55,6 +55,8 @@ def read_requests(source: RowSource, stamp: Stamp, toolkit: Toolkit) -> RowSet:
             f"{list_names(names)}; --prompt and --answer name others"
         )
     _check_calls(source.path, rows, toolkit)
+    if is_checked:
+        _check_conversations(source.path, rows)
     return rows
 
 
@@ -76,15 +78,10 @@ def _format_answer(cell: Any, arguments: Any) -> str:
 
 
 def _check_calls(path: str, rows: RowSet, toolkit: Toolkit) -> None:
-    """Raise DataError for the first row with an unknown tool or argument, or with an invalid date or history."""
+    """Raise DataError for the first row with an unknown tool or argument."""
     schemas = {tool["name"]: tool["parameters"] for tool in toolkit.signatures[""]}
     for index, example in enumerate(rows.examples):
         where = f"{path}, {rows.examples.locate(index)}"
-        try:
-            read_today(example.columns)
-            read_messages(example.messages)
-        except RowError as error:
-            raise DataError(f"{where}: {error}") from None
         for call in find_calls(example.answers[0]) or ():
             if (schema := schemas.get(call["name"])) is None:
                 raise DataError(
@@ -96,3 +93,13 @@ def _check_calls(path: str, rows: RowSet, toolkit: Toolkit) -> None:
                 raise DataError(
                     f"{where}: {call['name']} has no argument {min(unknown)!r:.80}; it has {known}"
                 )
+
+
+def _check_conversations(path: str, rows: RowSet) -> None:
+    """Raise DataError for the first row with an invalid date or history."""
+    for index, example in enumerate(rows.examples):
+        try:
+            read_today(example.columns)
+            read_messages(example.messages)
+        except RowError as error:
+            raise DataError(f"{path}, {rows.examples.locate(index)}: {error}") from None

@@ -110,7 +110,10 @@ class ToolSkill(EnvironmentSkill):
         if source.path == GENERATED:
             return _list_kinds(tuple(self.own_tools))
         return read_requests(
-            replace(source, config=self.config), read_stamp(source.path), self.load_toolkit()
+            replace(source, config=self.config),
+            read_stamp(source.path),
+            self.load_toolkit(),
+            is_checked=self.checks,
         )
 
     @cached_property
