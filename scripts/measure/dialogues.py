@@ -1,16 +1,19 @@
 """Score tool calls in people's dialogues, and fit the decision to call.
 
     python -m scripts.measure.dialogues score PREDICTIONS.jsonl [CONTROL.jsonl ...]
+    python -m scripts.measure.dialogues plot 0.jsonl 62.jsonl ... > starter_size.png
     python -m scripts.measure.dialogues fit ROWS.jsonl --run RUN [--tools tools.json]
 
 A row has `messages`, `today`, its `dialogue`, and a `kind`. If that is `complete`, the right answer is the call of
 `tool` with `arguments`, or with the spellings in `also`; otherwise any call is wrong. `score` reads the output of
-`symphony predict` for such rows, on a run whose tools are schemas. `fit` prints the constants of `tools/decision.py`.
+`symphony predict` for such rows, on a run whose tools are schemas. `plot` draws the scores of such files, each
+named by its starter's number of dialogues. `fit` prints the constants of `tools/decision.py`.
 """
 
 import argparse
 import json
 import re
+import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -18,6 +21,7 @@ from unittest import mock
 
 import numpy as np
 import torch
+from matplotlib.figure import Figure
 
 import symphony_fl as sf
 from scripts.measure.paired import compute_margin
@@ -62,14 +66,33 @@ def read_lines(file: Path) -> list[Row]:
     return list(map(json.loads, file.read_text().splitlines()))
 
 
+def mark_rows(rows: Sequence[Row], schemas: Mapping[str, Row]) -> tuple[np.ndarray, list[int]]:
+    """Return 1 or 0 for each prediction, and the index of its dialogue."""
+    marks = np.array([is_right(row, row["calls"] or [], schemas) for row in rows], dtype=float)
+    return marks, np.unique([row["dialogue"] for row in rows], return_inverse=True)[1].tolist()
+
+
+def plot(files: Sequence[Path], schemas: Mapping[str, Row]) -> None:
+    """Write a PNG of each file's score and its 95% interval to the standard output."""
+    results = [mark_rows(read_lines(file), schemas) for file in files]
+    sizes = [int(file.stem) for file in files]
+    figure = Figure(figsize=(6, 3), layout="constrained")
+    axes = figure.subplots()
+    margins = [compute_margin(*result) for result in results]
+    axes.errorbar(sizes, [marks.mean() for marks, _ in results], margins, marker="o", capsize=3)
+    axes.set_xscale("symlog", linthresh=sizes[1], linscale=0.5)
+    axes.set_xticks(sizes, [f"{size:,}" for size in sizes])
+    axes.set(xlabel="Dialogues that the starter has learned", ylabel="Right turns")
+    figure.savefig(sys.stdout.buffer, format="png", dpi=110)
+
+
 def score(files: Sequence[Path], schemas: Mapping[str, Row]) -> None:
     """Print each file's score with its 95% interval over dialogues, and its difference to the first file."""
     first = None
     for file in files:
         rows = read_lines(file)
-        marks = np.array([is_right(row, row["calls"] or [], schemas) for row in rows], dtype=float)
+        marks, clusters = mark_rows(rows, schemas)
         first = marks if first is None else first
-        clusters = np.unique([row["dialogue"] for row in rows], return_inverse=True)[1].tolist()
         kinds = np.array([row["kind"] for row in rows])
         counts = ", ".join(f"{kind} {marks[kinds == kind].sum():.0f}/{sum(kinds == kind)}" for kind in KINDS)
         stated = np.mean([row["confidence"] or 0 for row in rows])
@@ -122,17 +145,17 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("command", choices=("score", "fit"))
+    parser.add_argument("command", choices=("score", "plot", "fit"))
     parser.add_argument("files", type=Path, nargs="+")
     parser.add_argument("--tools", type=Path, default="tools.json", help="the schemas, in OpenAI's form")
     parser.add_argument("--run", type=Path)
     options = parser.parse_args()
     functions = [tool["function"] for tool in json.loads(options.tools.read_text())]
     schemas = {function["name"]: function["parameters"] for function in functions}
-    if options.command == "score":
-        score(options.files, schemas)
-    else:
+    if options.command == "fit":
         fit(options.files[0], options.run, schemas)
+    else:
+        (score if options.command == "score" else plot)(options.files, schemas)
 
 
 if __name__ == "__main__":

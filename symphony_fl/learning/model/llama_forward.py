@@ -379,7 +379,7 @@ def _apply_layers(
         return torch.add(x, gated, alpha=llama.multipliers.residual)
 
     for layer_index in layers:
-        if llama.is_wide and (layer_index == 0 or new > 1):
+        if llama.is_wide and (layer_index == 0 or (new > 1 and len(x) > FEW_TOKENS)):
             trim_heap()
         x = checkpoint_layer(apply_layer, x, layer_index) if checkpointed else apply_layer(x, layer_index)
     return x
