@@ -11,7 +11,6 @@ punctuation. Unlike there, 2 equals 2.0.
 import argparse
 import json
 import re
-import sys
 import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -23,7 +22,7 @@ import openai
 from scripts.measure.dialogues import read_lines
 from scripts.measure.paired import compute_margin
 from scripts.measure.tool_serving import serve_gateway
-from tests.support.namespaces import create_namespace
+from tests.support.namespaces import require_namespace
 
 MAX_TOKENS = 256
 TYPES = {"dict": "object", "float": "number", "tuple": "array", "any": "string"}
@@ -88,8 +87,7 @@ def ask_row(client: openai.OpenAI, row: Mapping[str, Any], wanted: Any, *, const
 def ask(run: Path, file: Path, rows: slice, *, constrain: bool) -> None:
     """Print a line for each request."""
     answers = read_lines(file.parent / "possible_answer" / file.name)
-    if create_namespace() is None:
-        sys.exit("cannot create a network namespace for the gateway; run as root on Linux")
+    require_namespace()
     with tempfile.TemporaryDirectory() as scratch, serve_gateway(run, Path(scratch)) as client:
         for row, answer in list(zip(read_lines(file), answers, strict=True))[rows]:
             (wanted,) = answer["ground_truth"][0].values()
@@ -104,11 +102,10 @@ def score(files: Sequence[Path]) -> None:
         marks = np.array([row["right"] for row in rows], dtype=float)
         first = marks if first is None else first
         tools = [row["id"].split("-")[1] if "-" in row["id"] else row["id"] for row in rows]
-        clusters = np.unique(tools, return_inverse=True)[1].tolist()
         print(
-            f"{file.stem}: {marks.mean():.3f} ± {compute_margin(marks, clusters):.3f} of {len(rows)}, "
+            f"{file.stem}: {marks.mean():.3f} ± {compute_margin(marks, tools):.3f} of {len(rows)}, "
             f"{sum(not row['calls'] for row in rows)} without a call; "
-            f"difference {(marks - first).mean():+.3f} ± {compute_margin(marks - first, clusters):.3f}"
+            f"difference {(marks - first).mean():+.3f} ± {compute_margin(marks - first, tools):.3f}"
         )
 
 

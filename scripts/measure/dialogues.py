@@ -66,10 +66,10 @@ def read_lines(file: Path) -> list[Row]:
     return list(map(json.loads, file.read_text().splitlines()))
 
 
-def mark_rows(rows: Sequence[Row], schemas: Mapping[str, Row]) -> tuple[np.ndarray, list[int]]:
-    """Return 1 or 0 for each prediction, and the index of its dialogue."""
+def mark_rows(rows: Sequence[Row], schemas: Mapping[str, Row]) -> tuple[np.ndarray, list[str]]:
+    """Return 1 or 0 for each prediction, and its dialogue."""
     marks = np.array([is_right(row, row["calls"] or [], schemas) for row in rows], dtype=float)
-    return marks, np.unique([row["dialogue"] for row in rows], return_inverse=True)[1].tolist()
+    return marks, [row["dialogue"] for row in rows]
 
 
 def plot(files: Sequence[Path], schemas: Mapping[str, Row]) -> None:

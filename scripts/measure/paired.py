@@ -18,7 +18,7 @@ def read_scores(run: Path) -> np.ndarray:
     return scores
 
 
-def compute_margin(values: np.ndarray, clusters: Sequence[int] = ()) -> float:
+def compute_margin(values: np.ndarray, clusters: Sequence[int] | Sequence[str] = ()) -> float:
     """Return half of the 95 % interval of a mean. Rows of one cluster, such as paraphrases, are not independent."""
     indices = np.unique(list(clusters) or range(len(values)), return_inverse=True)[1]
     sums = np.bincount(indices, weights=values - values.mean())

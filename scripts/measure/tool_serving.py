@@ -32,7 +32,7 @@ from scripts.measure.serving import OLLAMA_ADDRESS, run_command, serve_ollama
 from symphony_fl.gateways.app import create_app, parts_of
 from symphony_fl.gateways.server import configured
 from symphony_fl.serving.ollama_route import GGUF, GGUF_MODELFILE
-from tests.support.namespaces import create_namespace, loopback_only
+from tests.support.namespaces import loopback_only, require_namespace
 
 FIRST_SEED = 1_000_000  # beyond those of training
 MAX_TURNS = 6
@@ -199,8 +199,7 @@ def main() -> None:
     parser.add_argument("--llama-server", default="llama-server")
     parser.add_argument("--ollama", default="ollama")
     options = parser.parse_args()
-    if create_namespace() is None:
-        sys.exit("cannot create a network namespace for the servers; run as root on Linux")
+    require_namespace()
     with tempfile.TemporaryDirectory() as scratch:
         measurements[options.measurement](options, Path(scratch))
 

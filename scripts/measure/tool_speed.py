@@ -28,7 +28,8 @@ import openai
 import psutil
 
 from scripts.measure.dialogues import is_right, read_lines
-from tests.support.namespaces import create_namespace, loopback_only
+from scripts.measure.paired import compute_margin
+from tests.support.namespaces import loopback_only, require_namespace
 
 WARM_UP = 2  # requests
 MAX_TOKENS = 128
@@ -116,8 +117,7 @@ def main() -> None:
     parser.add_argument("--key", default="unused")
     parser.add_argument("--model", default="symphony")
     options = parser.parse_args()
-    if create_namespace() is None:
-        sys.exit("cannot create a network namespace for the command; run as root on Linux")
+    require_namespace()
     rows = random.Random(0).sample(read_lines(options.rows), WARM_UP + options.requests)
     start = time.monotonic()
     readings = []
@@ -129,7 +129,7 @@ def main() -> None:
             right += index >= WARM_UP and answer.startswith("right")
             print(f"{readings[-1][0]:.2f} {answer}", file=sys.stderr, flush=True)
     cpu, wall = np.diff(readings[WARM_UP - 1 :], axis=0).T
-    margin = 1.96 * cpu.std(ddof=1) / len(cpu) ** 0.5
+    margin = compute_margin(cpu)
     print(
         f"first answer after {readings[0][1]:.1f} s; a warm request takes {cpu.mean():.2f} ± {margin:.2f} CPU s "
         f"(median {np.median(cpu):.2f}) and {wall.mean():.2f} s"

@@ -42,6 +42,12 @@ def create_namespace():
         enter(outer)
 
 
+def require_namespace():
+    """Exit a script if `loopback_only` would leave its servers on the machine's network."""
+    if create_namespace() is None:
+        raise SystemExit("cannot create a network namespace for the servers; run as root on Linux")
+
+
 @contextmanager
 def loopback_only():
     """Move this thread, and thus the threads and processes that it starts, into the namespace."""
