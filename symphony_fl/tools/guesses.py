@@ -11,15 +11,13 @@ from collections.abc import Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
+from symphony_fl.tools.conversation import encode_call
 from symphony_fl.tools.evidence import Evidence
-from symphony_fl.tools.formats import Signature, ToolFormat, Turn
+from symphony_fl.tools.formats import Signature, ToolFormat
 
 MAX_GUESS = 14  # tokens
-COPIES = (
-    (24, 10),
-    (12, 3),
-    (6, 2),
-)  # characters of the turn's end that the conversation has, and tokens to copy
+# The characters of the turn's end that the conversation has, and the tokens to copy
+COPIES = ((24, 10), (12, 3), (6, 2))
 LONG_VALUE = 24  # characters, from which a value is a passage and not a name
 _MARK = 975318642
 _WORD_END = re.compile(r"\w*")
@@ -108,10 +106,11 @@ def _lay_out(tool_format: ToolFormat, signature: str) -> dict[str, _Layout]:
     marks = {
         name: str(_MARK) if schema.get("type", "string") == "string" else _MARK
         for name, schema in tool["parameters"]["properties"].items()
+        if name  # "" stands for the call's end
     }
 
     def split(arguments: dict[str, object]) -> list[str]:
-        ids = tool_format.write_turn(Turn("", [{"name": tool["name"], "arguments": arguments}]))
+        ids = encode_call(tool_format, tool["name"], arguments)
         return str(tool_format.tokenizer.decode(ids)).split(str(_MARK))
 
     links = {

@@ -193,6 +193,7 @@ def test_a_large_catalogue_shows_one_tool(tmp_path):
     for wanted in (call("open_gate_x"), call("open_gate_y")):  # the retrieval cannot tell them apart
         assert run.ask("Open the gate.", wanted).calls == wanted.calls
         assert run.last_prompt.count("open_gate") == 1
+    assert sf.load(run.folder)("Read a sensor.").confidence is not None  # with the model's own readings
     SKILLS.pop("plant")
 
 

@@ -46,3 +46,9 @@ def test_a_value_is_continued_up_to_the_next(form, monkeypatch, start, end):
 def test_a_reply_continues_as_the_conversation_does(form):
     assert (rest := guess(form, "I will send a big box to")) and " New York tomorrow".startswith(rest)
     assert guess(form, "Hello") == ""
+
+
+def test_a_parameter_without_a_name_is_not_guessed(form):
+    tool = {"name": "ship", "parameters": {"properties": {"": {}, "city": {}}}}
+    ids = encode_call(form, "ship", {"city": "York"})
+    assert guesses.Guesser(form, [tool], Evidence([], None))(ids[:-2]) == ids[-2:]
