@@ -16,13 +16,13 @@ from scripts.scorecard.cpu_time import measure_cpu
 from scripts.scorecard.jobs import DATASETS, JOBS, MODEL
 from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, POOLED, SINGLE, Record, select_runs, write_rows
 from symphony_fl.build.model_size import uses_autocast
+from symphony_fl.build.sources import Source
 from symphony_fl.config.options import Recipe
 from symphony_fl.data.tables import read_table
 from symphony_fl.learning.model.free_memory import count_cores
 from symphony_fl.metrics.history import History
 from symphony_fl.storage.folders import made
 from symphony_fl.storage.versions import read_result
-from symphony_fl.training.defaults import AGENTS
 
 _SECTIONS = {"adapter", "learner", "exchange", "topology", "curriculum", "selfplay", "reward"}
 _DATABASE_SETTINGS = {"grammar", "candidates", "linking"}
@@ -59,7 +59,7 @@ def prepare_job(name: str, data: Path, work: Path) -> dict[str, Any]:
 def write_share(table: Path, seed: int, file: Path) -> Path:
     """Write as many random rows of a table as one agent has."""
     rows = list(read_table(str(table)))
-    return write_rows(random.Random(seed).sample(rows, len(rows) // AGENTS), file)
+    return write_rows(random.Random(seed).sample(rows, len(rows) // Source.agents), file)
 
 
 def list_overrides(name: str, arm: str, records: list[Record]) -> list[str]:

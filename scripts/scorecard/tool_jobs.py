@@ -12,7 +12,7 @@ from typing import Any
 from scripts.assistant_server import find_id
 from scripts.convert_assistant import SLOTS, TEST_ROWS, read_requests
 from scripts.measure import ROOT
-from scripts.scorecard.records import POOLED, write_rows
+from scripts.scorecard.records import write_rows
 
 HOME_PROMPT = (ROOT / "examples/home/system.txt").read_text(encoding="utf-8").strip()
 APPS_PROMPT = (
@@ -20,30 +20,13 @@ APPS_PROMPT = (
 )
 UNRELATED_ROWS = 40  # from each of two datasets
 LISTED_NAMES = 300  # per app
-_SPARSE = ("learner.optimizer=whitened", "exchange.selection=topk")
 CONTROLS = {
-    "a program's wording": ("tasks.rows.writer=",),
-    "a program's wording, only calls": ("tasks.rows.writer=", "selfplay.unserved=0", "selfplay.incomplete=0"),
-    "frozen proposer": ("selfplay.weight=0",),
-    "no GRPO": ("learner.prompts=0",),
-    "local reward": ("reward=local",),
-    "more GRPO, targets only after failures": ("learner.prompts=8", "learner.supervise=unsolved"),
-    "stronger proposer and shared reward": ("selfplay.weight=2", "reward.weight=1", "reward.window=2"),
-    "isolated": ("strategy=isolated",),
-    "isolated, at gossip's rate": ("strategy=isolated", "learner.learning_rate=0.0002"),
-    POOLED: ("agents=1", "learner.steps=8"),
-    "1.2% of the signs": (*_SPARSE, "exchange.selection.density=0.012"),
-    "4 rounds of 6 steps, 4% of the signs": (
-        "rounds=4",
-        "learner.steps=6",
-        *_SPARSE,
-        "exchange.selection.density=0.04",
-    ),
-    "rank 1 on 7 layers": (
-        "adapter.rank=1",
-        "adapter.alpha=6",  # keeps the norm of a step's change
-        "adapter.layers=7",
-    ),
+    "GRPO": ("learner.prompts=4",),
+    "trained writer": ("selfplay.weight=1",),
+    "four members": ("agents=4",),
+    "four members, GRPO and the shared reward": ("agents=4", "learner.prompts=4"),
+    "four members, GRPO and the local reward": ("agents=4", "learner.prompts=4", "reward=local"),
+    "isolated": ("agents=4", "strategy=isolated"),
 }
 _CHAINS = {  # by app: the search, its parameter, and the action
     "music": ("find_artist", "name", "play"),

@@ -32,7 +32,6 @@ from symphony_fl.config.learning import (
     FreeOptions,
     GRPOOptions,
     LearnerOptions,
-    RequestsOptions,
     SelfPlayOptions,
     SharedRewardOptions,
     TRLOptions,
@@ -279,7 +278,6 @@ def _build_supervision(
             options.supervised_weight,
             options.adjust_logits,
             options.supervise == "unsolved",
-            recipe.selfplay.reply_kl if isinstance(recipe.selfplay, RequestsOptions) else 0.0,
         )
     )
 

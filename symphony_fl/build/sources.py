@@ -88,6 +88,7 @@ class Source:
     layer_share = 1 / 3  # of the last layers, which whitened steps adapt by default
     has_control = False  # whether its skill validates on `CONTROL` tasks if there are no real ones
     min_steps = 0  # of each agent in a default run, if more than the model's size asks for
+    agents = 4  # of a default run, unless it names one file per agent
     rounds = 0  # of a default run; 0: planned from the data and the time limit
 
     @property
@@ -160,6 +161,10 @@ class Source:
     def build_proposer(self, context: ProposerContext) -> TaskProposer | None:
         """Return the proposer of the recipe's `selfplay`, which is one of `proposers`."""
         raise NotImplementedError(f"source {self.name!r} lists proposers, so it needs build_proposer")
+
+    def write_preview(self, recipe: Recipe, report: Report) -> str:
+        """Return tasks that the proposer writes, as a file that `tasks.rows.questions` can name."""
+        raise RecipeError(f"--preview: applies only to tools without rows, not to {self.noun}")
 
     def find_starter(self, recipe: Recipe) -> Starter | None:
         """Return the initial adapter, if it is the same for all runs of the model. It replaces a warm start."""

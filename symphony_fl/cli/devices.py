@@ -166,7 +166,10 @@ def up(
     questions: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="[NAME=]PATH", help="Private questions about the database of the skill NAME. Repeatable."
+            "--examples",
+            "--questions",
+            metavar="[NAME=]PATH",
+            help="Private examples for the tools or the database of the skill NAME. Repeatable.",
         ),
     ] = None,
     writer: Annotated[

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -15,11 +15,17 @@ from symphony_fl.cli.arguments import InProcess, OnNetwork, ResultFile, check_fo
 from symphony_fl.cli.devices import Announce, DeviceDirectory, Direct, PrivacyUnit
 from symphony_fl.cli.runs import _check_place, _run_one
 
+if TYPE_CHECKING:
+    from symphony_fl.training.arguments import TrainRequest
+
 TestData = Annotated[
     str, typer.Option(metavar="FILE", help="Test data. Default: a tenth of DATA, or with --epsilon none.")
 ]
 Agents = Annotated[
-    int | None, typer.Option(min=1, metavar="N", help="Number of agents. Default: 4, or one per file.")
+    int | None,
+    typer.Option(
+        min=1, metavar="N", help="Number of agents. Default: 4, one per file, or 1 for tools alone."
+    ),
 ]
 PartitionMethod = Annotated[
     str | None,
@@ -144,7 +150,17 @@ def train(
     questions: Annotated[
         str,
         typer.Option(
-            metavar="FILE", help="Questions about the database to train on, with their SQL or results."
+            "--examples",
+            "--questions",
+            metavar="FILE",
+            help="Your own requests or logs for the tools, or questions about the database, to train on.",
+        ),
+    ] = "",
+    preview: Annotated[
+        str,
+        typer.Option(
+            metavar="FILE.jsonl",
+            help="Only write dialogues for the tools, to read, edit and give as --examples.",
         ),
     ] = "",
     writer: Annotated[
@@ -216,6 +232,8 @@ def train(
         )
     if not peers and (device or direct or announce):
         raise typer.BadParameter("--device, --direct and --announce need --peers")
+    if preview and (peers or network is not None or dry_run or run_dir or json_file):
+        raise typer.BadParameter("starts no run, so it takes none of a run's options", param_hint="--preview")
     if share_count and not peers:
         raise typer.BadParameter("needs --peers", param_hint="--share-count")
     _check_place(network, in_process)
@@ -286,6 +304,8 @@ def train(
         )
         folder = found_run(request, founder, folder, dry_run=dry_run, share_count=share_count)
         return 0 if folder is None else follow_run(folder, json_file)
+    if preview:
+        return _write_preview(request, Path(preview).expanduser(), report)
     recipe = plan_training(request, report)
     folder = folder or new_run_folder(recipe)
     in_process |= not (recipe.rounds or on_devices)  # nothing is exchanged
@@ -296,3 +316,19 @@ def train(
             preflight(cohort, report, local=not on_devices)
     report(f"recipe saved to {save_recipe(recipe, folder)}")
     return 0 if dry_run else _run_one(recipe, folder, network, in_process, json_file)
+
+
+def _write_preview(request: TrainRequest, file: Path, report: Callable[[str], None]) -> int:
+    """Save tasks as the planned run would write them. A file that the user has edited is never replaced."""
+    from symphony_fl.build.sources import get_source
+    from symphony_fl.storage.folders import quote_path, write_atomically
+    from symphony_fl.storage.outputs import replace_outputs
+    from symphony_fl.training.plan import plan_training
+
+    if file.suffix != ".jsonl" or not file.parent.is_dir():
+        raise typer.BadParameter("must name a .jsonl file in an existing folder", param_hint="--preview")
+    with replace_outputs([file], "train --preview", "--preview"):
+        recipe = plan_training(request, lambda line: None)
+        write_atomically(file, get_source(recipe.tasks.rows[0]).write_preview(recipe, report).encode())
+    report(f"saved; delete or correct lines, then train with --examples {quote_path(file)}")
+    return 0

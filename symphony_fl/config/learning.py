@@ -364,18 +364,26 @@ class QueriesOptions(ComponentOptions):
 
 
 class RequestsOptions(ComponentOptions):
-    """Calls are sampled from the tools of `tasks.rows`, and the model writes requests for them."""
+    """Calls are sampled from the tools of `tasks.rows`, and a model plays the user who asks for them."""
 
     name: Literal["requests"] = "requests"
-    summary: ClassVar[str] = "on: requests are written for sampled calls"
-    group: int = option(3, "requests that are written for each call", low=2, high=64)
+    summary: ClassVar[str] = "on: dialogues are written for sampled calls"
+    bootstrap: int = option(
+        144,
+        "supervised steps that teach the writer, once per model; 0: the base model writes",
+        low=0,
+        high=10_000,
+    )
+    group: int = option(2, "attempts at each turn, and the size of the writer's GRPO groups", low=2, high=64)
     weight: float = option(
-        0.4, "weight of the proposer's GRPO loss; 0: the base model writes", low=0, high=100
+        0.0, "factor on the rate of the writer's GRPO steps; 0: it is frozen", low=0, high=100
+    )
+    fraction: float = option(
+        0.5, "share of a step that --examples leave to written dialogues; 0: none is written", low=0, high=1
     )
     unserved: float = option(0.1, "share of requests that no tool serves", low=0, high=0.4)
-    incomplete: float = option(0.05, "share of requests that lack a required value", low=0, high=0.4)
-    reply_kl: float = option(
-        0.5, "weight of the KL penalty that keeps the base model's wording in replies", low=0, high=100
+    incomplete: float = option(
+        0.3, "share of dialogues whose first turn lacks a required value", low=0, high=1
     )
 
 

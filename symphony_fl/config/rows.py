@@ -110,7 +110,9 @@ class RowsOptions(Options):
     )
     unlabelled: str = option("", "further rows without answers, for selfplay=votes")
     questions: str = option(
-        "", "questions about the database to train on, with their SQL or results (metric=sql)"
+        "",
+        "your own examples to train on: questions about a database, with their SQL or results, or requests and "
+        "logs for tools",
     )
     shapes: list[str] = option(
         [],

@@ -110,7 +110,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
     TreeOptions: {"match_rate": False},
     FedAvgOptions: {"dtype": "float32"},
     SelfPlayOptions: {"bootstrap_change": 0.0},
-    RequestsOptions: {"reply_kl": 0.0},
+    RequestsOptions: {"bootstrap": 144, "fraction": 0.5},
     CellsOptions: {"agreement": 0.5},
     LimitOptions: {"threads": 0, "memory": "auto", "minutes": 0.0, "divergence": "continue"},
     TrackingOptions: {"completions": 0, "checkpoints": 0},
@@ -173,6 +173,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
 
 # The defaults up to release 0.5, whose saved `recipe.yaml` omitted them. List a default here when you change it.
 CHANGED_DEFAULTS: dict[type[Options], dict[str, Any]] = {
+    RequestsOptions: {"group": 3, "weight": 0.4, "incomplete": 0.05},
     RowsOptions: {
         "layout": "plain",
         "linking": "words",

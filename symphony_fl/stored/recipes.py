@@ -18,6 +18,7 @@ from pydantic import ValidationError
 
 from symphony_fl.config.explain import explain
 from symphony_fl.config.layers import WANTED, ValueTypeError, chosen, is_section
+from symphony_fl.config.learning import RequestsOptions
 from symphony_fl.config.option import Options
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.rows import RowsOptions
@@ -119,6 +120,8 @@ def _replace_removed_values(values: dict[str, Any]) -> bool:
     for kind, section in walk_sections(Recipe, values):
         if kind is RowsOptions and section.get("grammar") == "composed":
             section["grammar"] = "business"  # the same prompts, with more kinds of question
+        if kind is RequestsOptions:
+            section.pop("reply_kl", None)  # replies are no longer targets
     selfplay = values.get("selfplay")
     return isinstance(selfplay, dict) and bool(selfplay.pop("bootstrap_round", 0))
 
@@ -162,8 +165,9 @@ def compute_stored_digest(text: str) -> str:
     values = json.loads(text)
     if _is_flat(values):
         return hash_values(values)
-    if values["selfplay"].get("bootstrap_round") == 0:
-        del values["selfplay"]["bootstrap_round"]
+    for removed in ("bootstrap_round", "reply_kl"):
+        if values["selfplay"].get(removed) == 0:
+            del values["selfplay"][removed]
     settings = {key: value for key, value in values.items() if key not in ("version", "stored_identity")}
     return hash_values(drop_added_options(Recipe, settings))
 

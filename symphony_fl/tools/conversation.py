@@ -16,14 +16,12 @@ from symphony_fl.learning.prompts.context import prompt_tokens
 from symphony_fl.learning.prompts.targets import close_reasoning
 from symphony_fl.tools.formats import Signature, ToolFormat, Turn, choose_tool_format
 from symphony_fl.tools.messages import Message
-from symphony_fl.tools.retrieval import select_tools
+from symphony_fl.tools.retrieval import MAX_SHOWN, RETRIEVED, select_tools
 
 if TYPE_CHECKING:
     from symphony_fl.learning.model.base_model import Base
     from symphony_fl.learning.prompts.task_form import TaskForm
 
-MAX_SHOWN = 16  # tools, beyond which a turn shows only the retrieved ones
-RETRIEVED = 5
 WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")  # in any locale
 
 

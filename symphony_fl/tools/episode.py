@@ -7,7 +7,7 @@ from contextlib import nullcontext
 from copy import deepcopy
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from symphony_fl.storage.transcripts import Step, format_transcript
 from symphony_fl.tools.messages import Message
@@ -53,6 +53,18 @@ class Limits:
     tool_seconds: float = 30.0
 
 
+class Target(NamedTuple):
+    """Tokens to learn after a prompt, with each one's weight in the loss.
+
+    A token with a negative weight is to be avoided, until its log-odds are well below minus `margin`.
+    """
+
+    prompt: list[int]
+    ids: list[int]
+    weights: Sequence[float]
+    margin: float = 0.0
+
+
 @dataclass(frozen=True)
 class Scenario:
     """The setting of a task's episodes.
@@ -68,6 +80,7 @@ class Scenario:
     detour : the turn, from 1, that starts with a call of an unused tool (`rl/exploration.py`); 0 for none.
     follow_ups : the user's further messages, each of which follows a reply.
     demonstration : the messages after the prompt in a right episode, if one is known.
+    list_targets : returns the turns to learn, if they are not those of the demonstration.
     logged : the calls of the row's log with their results, which stand in for calls that may not run.
     needs_reply : the reply may be judged, so the model may write it after the environment is done.
     last_turn : the turn, from 1, whose results end the episode; 0 for none.
@@ -88,6 +101,7 @@ class Scenario:
     detour: int = 0
     follow_ups: Sequence[str] = ()
     demonstration: Sequence[Mapping[str, Any]] = ()
+    list_targets: Callable[[], Sequence[Target]] | None = None
     logged: Sequence[tuple[Call, str]] = ()
     needs_reply: bool = True
     last_turn: int = 0

@@ -36,7 +36,6 @@ Message = dict[str, Any]
 Signature = dict[str, Any]
 
 INSTRUCTION = "To use a tool, reply only with its call. The tools are:"
-OPEN = 2  # marks a token of a reply whose wording is left to the model
 _PROBE = "SymphonyValue"
 _USER: Message = {"role": "user", "content": "Hello"}
 _TAG = re.compile(r"<[^<>\s]+>|\[/?[A-Z_]+\]")
@@ -111,10 +110,7 @@ class ToolFormat:
         return self._split_after(Turn(_PROBE), [{"role": "user", "content": self.escape(text)}])[1]
 
     def encode_episode(self, messages: Sequence[Mapping[str, Any]]) -> tuple[list[int], list[int]]:
-        """Return the tokens of a row's messages after the prompt, and a 1 for each that the model is to learn.
-
-        Of a reply that `is_open`, it learns only the first word. The other tokens are marked as `OPEN`.
-        """
+        """Return the tokens of a row's messages after the prompt, and a 1 for each that the model is to learn."""
         ids: list[int] = []
         learned: list[int] = []
         for message, step in _group_results(messages):
@@ -125,12 +121,7 @@ class ToolFormat:
                 if added[:1] == ids[-1:]:
                     added = added[1:]
             ids += added
-            if isinstance(step, Turn) and message.get("is_open"):
-                word = step.text.partition(" ")[0]
-                given = len(commonprefix([added, self.write_turn(Turn(word))]))
-                learned += [1] * given + [OPEN] * (len(added) - given)
-            else:
-                learned += [int(isinstance(step, Turn) and message.get("weight") != 0)] * len(added)
+            learned += [int(isinstance(step, Turn) and message.get("weight") != 0)] * len(added)
         return ids, learned
 
     def convert_messages(self, messages: Sequence[Message]) -> tuple[list[Message], list[Signature]]:

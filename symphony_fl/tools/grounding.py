@@ -20,7 +20,9 @@ QUALIFIED = 0.5  # probability of a stated value with an addition after a comma,
 COMPOSED_WORDS = 4  # from which a text is the model's own work, such as a query or a message
 LARGE_NUMBER = 100  # from which small models misread a number in words
 UNIT_FACTORS = (100, 1000)  # by which such a number may be converted, as to cents
-_MOMENT = re.compile(r"(?=.)(?P<day>\d{4}-\d\d-\d\d)?(?:(?:^|[T ])(?P<time>\d\d?:\d\d)(?::\d\d\S*)?)?")
+MOMENT = re.compile(
+    r"(?=.)(?P<day>\d{4}-\d\d-\d\d)?(?:(?P<gap>^|[T ])(?P<time>\d\d?:\d\d)(?P<rest>:\d\d\S*)?)?"
+)
 _NO_DAY = "0000-00-00"
 
 
@@ -85,7 +87,7 @@ class CheckedCall:
     def _add(self, name: str, value: Any, schema: Mapping[str, Any]) -> None:
         value = _convert(value, schema)
         if "enum" not in schema:
-            if isinstance(value, str) and schema.get("format") == "date" and not _MOMENT.fullmatch(value):
+            if isinstance(value, str) and schema.get("format") == "date" and not MOMENT.fullmatch(value):
                 value = _NO_DAY
             value = self._correct_number(self._correct_moment(name, value))
         if self._is_stated(name, value, schema):
@@ -93,7 +95,7 @@ class CheckedCall:
 
     def _correct_moment(self, name: str, value: Any) -> Any:
         """Return a value with a date and a time that were mentioned, unless other arguments have taken them all."""
-        if not (isinstance(value, str) and (moment := _MOMENT.fullmatch(value))):
+        if not (isinstance(value, str) and (moment := MOMENT.fullmatch(value))):
             return value
         later = json.dumps(
             [one for key, one in self.written.items() if key != name and key not in self.arguments]
@@ -173,7 +175,7 @@ class CheckedCall:
             return evidence.measure_share(re.sub("(?=[A-Z][a-z])", " ", name)) > 0
         if NUMBER.fullmatch(text):
             return evidence.has_number(text)
-        if moment := _MOMENT.fullmatch(text):
+        if moment := MOMENT.fullmatch(text):
             text = moment["day"] or moment["time"].zfill(5)
             return text in evidence.text or any(
                 text in one for one in (evidence.days if moment["day"] else evidence.times)

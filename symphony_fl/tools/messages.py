@@ -16,6 +16,7 @@ from symphony_fl.tools.dates import find_dates
 from symphony_fl.tools.short_calls import Call
 
 TODAY = "today"  # a row's column
+DECLINE = "I cannot do that with my tools."
 _YEAR = re.compile(r"\b(19|20)\d\d\b")
 
 

@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from symphony_fl.tools.messages import Message
     from symphony_fl.tools.tool import Signature
 
+MAX_SHOWN = 16  # tools, beyond which a turn shows only the retrieved ones
+RETRIEVED = 5
 MAX_CHARACTERS = 400  # of an encoded text
 MAX_DESCRIPTION_CHARACTERS = 240  # leaves space for the parameters
 MAX_LEXICAL_CHARACTERS = 1200

@@ -29,13 +29,12 @@ from symphony_fl.tools.evidence import Evidence
 from symphony_fl.tools.formats import ToolFormat, Turn
 from symphony_fl.tools.grounding import CheckedCall
 from symphony_fl.tools.guesses import Guesser
-from symphony_fl.tools.messages import Message
+from symphony_fl.tools.messages import DECLINE, Message
 from symphony_fl.tools.short_calls import Call
 from symphony_fl.tools.speculation import Choose, Draft, extend_draft
 from symphony_fl.tools.tool import Arguments
 from symphony_fl.tools.tool_choice import Openings, narrow_conversation, weigh_shown
 
-DECLINE = "I cannot do that with my tools."
 MAX_NAMED = 3  # missing values in one question
 MAX_CHOICES = 6  # that a question lists
 MAX_REMINDERS = 2  # required parameters that the model has skipped, and is made to write

@@ -28,6 +28,7 @@ from symphony_fl.training.continuation import Start, read_start
 from symphony_fl.training.defaults import build_defaults
 
 ROW_KEY = "tasks.rows."
+_NETWORK_SECTIONS = {"strategy", "exchange", "topology", "reward", "adversary", "ledger", "cohorts"}
 
 
 @dataclass(frozen=True)
@@ -102,7 +103,9 @@ class Arguments:
         request = self.request
         options = self.source.prepare_options(self.options, self.earlier)
         agents = 1 if request.agents is None and "rounds=0" in self.overrides else request.agents
-        base = build_defaults(request.model, agents, options, self.source.rounds)
+        if agents is None and self._implies_several():
+            agents = len(options.get("files", ())) or Source.agents
+        base = build_defaults(request.model, agents, options, self.source)
         if request.other_models:
             base["cohorts"] = {"models": [{"name": other} for other in request.other_models]}
         if (start := self.start) is not None:
@@ -111,6 +114,14 @@ class Arguments:
             if start.recipe:
                 base["tasks"] |= start.recipe.tasks.model_dump(include={"system", "tool_format"})
         return base
+
+    def _implies_several(self) -> bool:
+        """Return whether an argument makes sense only with several agents."""
+        request = self.request
+        sections = {key.partition(".")[0] for key in list_keys(self.overrides)}
+        return bool(
+            request.on_devices or request.partition or request.other_models or sections & _NETWORK_SECTIONS
+        )
 
     def build_recipe(self) -> Recipe:
         """Return the user's choices as a recipe, without the defaults that depend on the data."""

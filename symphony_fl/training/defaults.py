@@ -6,15 +6,13 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 
-from symphony_fl.build.sources import Values
+from symphony_fl.build.sources import Source, Values
 from symphony_fl.training.adjustments import exchange, noise, sampling, scale, targets, task, validation
 from symphony_fl.training.choices import Choice, ExplainedValues
 from symphony_fl.training.draft import Draft
 from symphony_fl.training.facts import Facts
 from symphony_fl.training.length import MIN_ROUNDS
 from symphony_fl.training.presets import select_parts
-
-AGENTS = 4
 
 Adjustment = Callable[[Facts, Draft], Iterable[Choice]]
 
@@ -35,13 +33,13 @@ _GENERAL: tuple[Adjustment, ...] = (
 )
 
 
-def build_defaults(model: str, agents: int | None, rows: Values, rounds: int = 0) -> Values:
+def build_defaults(model: str, agents: int | None, rows: Values, source: Source) -> Values:
     """Return the recipe's values before the data is read. `rows` are the user's options of `tasks.rows`."""
     folder = Path(model).expanduser()
     return {
         "name": rows["name"],
-        "agents": (len(rows.get("files", ())) or AGENTS) if agents is None else agents,
-        "rounds": rounds or MIN_ROUNDS,
+        "agents": (len(rows.get("files", ())) or source.agents) if agents is None else agents,
+        "rounds": source.rounds or MIN_ROUNDS,
         "model": {"name": str(folder.resolve()) if folder.is_dir() else model, "device": "auto"},
         "tasks": {"skills": [rows["name"]], "rows": [rows]},
         **ExplainedValues(select_parts("general", *_FIRST_PARTS)),

@@ -23,6 +23,7 @@ import symphony_fl as sf
 from symphony_fl.build.learners import recipe_policy
 from symphony_fl.cli.main import main
 from symphony_fl.learning.skills import get_skill
+from symphony_fl.learning.skills.structured import find_calls
 from symphony_fl.serving.predict_journal import Journal
 from symphony_fl.tools.formats import Turn
 from symphony_fl.tools.permissions import Access
@@ -105,7 +106,7 @@ def test_self_written_tasks_run_only_what_the_plan_lists(model, tmp_path, declar
     skill = get_skill("notes")
     tasks = skill.write_tasks(recipe_policy(recipe), skill.draw_held_out(np.random.default_rng(0), 2))
     task = next(one for one in tasks if "delete_note" in one.answer)
-    (right,) = task.example.draft.chain.calls
+    (right,) = find_calls(task.answer)
     scripts = [[turn, Turn("Done.")] for turn in (Turn("", [right]), call("delete_note", title="Other"))]
     assert skill.score([task] * 2, play_scripts(recipe, [task] * 2, scripts).texts)[1] == [1, 0]
     assert {line.split()[0] for line in read_calls(tmp_path)} == executed

@@ -123,11 +123,9 @@ class TextRows:
         """
         return (self[rows] for rows in split_rows(forward, self.tokens, mode, shares=shares))
 
-    def logprobs(self, forward: Forward) -> torch.Tensor:
+    def logprobs(self, forward: Forward, *, packs_short: bool = False) -> torch.Tensor:
         """Return the log-probability of every completion token, float32 [B, T], with gradient; 0 on padding."""
-        logprobs_BT = completion_logprobs(
-            forward, self.prompt_ids, self.prompt_mask, self.completion_ids, self.completion_mask
-        )
+        logprobs_BT = completion_logprobs(forward, *self.tokens, packs_short=packs_short)
         return logprobs_BT.masked_fill(self.completion_mask == 0, 0.0)
 
     def logprobs_apart(self, forward: BudgetedForward) -> torch.Tensor:

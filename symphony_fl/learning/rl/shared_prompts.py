@@ -79,6 +79,7 @@ def completion_logprobs(
     completion_mask: torch.Tensor,
     *,
     temperature: float = 1.0,
+    packs_short: bool = False,
 ) -> torch.Tensor:
     """Return every completion token's conditional log-probability, float32 [B, T], with gradient.
 
@@ -86,6 +87,7 @@ def completion_logprobs(
     ----------
     prompt_ids, prompt_mask : [B, P], padded on the left.
     completion_ids, completion_mask : [B, T], padded on the right.
+    packs_short : as in `score_tokens`.
 
     Masked values are undefined.
     """
@@ -95,9 +97,8 @@ def completion_logprobs(
         """Return the log-probabilities of the completion tokens at `indices`, positions in the flattened [B, T]."""
         return gather_logprobs(logits if temperature == 1.0 else logits / temperature, ids[indices])
 
-    return score_tokens(
-        forward_of(model), Tokens(prompt_ids, prompt_mask, completion_ids, completion_mask), score
-    )
+    tokens = Tokens(prompt_ids, prompt_mask, completion_ids, completion_mask)
+    return score_tokens(forward_of(model), tokens, score, packs_short=packs_short)
 
 
 def score_tokens(

@@ -20,7 +20,7 @@ from symphony_fl.learning.prompts.targets import format_target
 from symphony_fl.learning.prompts.task_form import find_reply_end
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.batches import TextRows, encoded
-from symphony_fl.learning.rl.demonstrations import compute_episode_losses, encode_demonstrations
+from symphony_fl.learning.rl.demonstrations import compute_episode_losses, list_targets
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.label_skew import Offsets, compute_offsets
 from symphony_fl.learning.rl.micro_batches import split_rows
@@ -37,7 +37,6 @@ class Supervision:
     """The supervised part of a step: `rows` tasks of `sampler`, and the `weight` of their loss.
 
     With `only_unsolved`, a model keeps its own way of solving a task, because only its failures are taught.
-    `reply_kl` keeps the open replies of episodes near the base model's (`demonstrations.py`).
     """
 
     sampler: Sampler
@@ -45,7 +44,6 @@ class Supervision:
     weight: float
     adjust_logits: bool = False
     only_unsolved: bool = False
-    reply_kl: float = 0.0
 
     def _compute_offsets(self, tokenizer: Tokenizer, name: str, prompt: Prompt) -> Offsets:
         """Return the logit offsets (`label_skew.py`) for the named skill's labels; empty without logit adjustment."""
@@ -97,10 +95,10 @@ class Supervision:
         self, gradient: PolicyGradient, prompts: Sequence[Prompt], meter: Meter
     ) -> Iterator[torch.Tensor]:
         """Yield the losses of the prompts' demonstrations."""
-        if not (batch := encode_demonstrations(gradient, prompts)):
+        if not (batch := [one for prompt in prompts for one in list_targets(gradient, prompt)]):
             return
         mean = 0.0
-        for loss in compute_episode_losses(gradient, batch, self.reply_kl):
+        for loss in compute_episode_losses(gradient, batch):
             mean += float(loss.detach())
             yield self.weight * loss
         meter.add("supervised/loss", mean)

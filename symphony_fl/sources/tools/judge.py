@@ -11,8 +11,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from symphony_fl.sources.tools.chains import Reference
-from symphony_fl.sources.tools.results import is_failure, list_fields
+from symphony_fl.sources.tools.chains import Reference, is_failure
+from symphony_fl.sources.tools.results import is_error, list_fields
 from symphony_fl.sources.tools.survey import Survey
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.sources.tools.values import simplify_schema
@@ -62,7 +62,7 @@ class Judge:
             steps.remove(step)
             matched.append(step)
         if not must_stop:
-            steps = [one for one in steps if not is_failure(one.result or "")]
+            steps = [one for one in steps if not self._has_failed(one)]
         return all(one.call["name"] in self.load_survey().lookups for one in steps)
 
     def _read_steps(self, transcript: str) -> list[Step]:
@@ -81,20 +81,25 @@ class Judge:
         schema = self.trials.signatures[tool]["parameters"]
         expected = normalize_value(wanted["arguments"], schema)
         own = [one for one in steps if one.call["name"] == tool and one.result is not None]
-        for step in sorted(own, key=lambda one: is_failure(one.result or "")):
+        for step in sorted(own, key=lambda one: is_error(one.result or "")):
             actual = normalize_value(step.call["arguments"], schema)
             differing = {
                 (tool, name) for name in {*expected, *actual} if expected.get(name) != actual.get(name)
             }
-            if is_failure(step.result or ""):  # the tool may insist on a spelling or a type
-                is_match = not differing and is_failure(self._replay(wanted))
+            if is_error(step.result or ""):  # the tool may insist on a spelling or a type
+                is_match = not differing and is_error(self._replay(wanted))
             else:
                 is_match = not differing or (
-                    differing <= self.load_survey().revealed and step.result == self._replay(wanted)
+                    differing <= self.load_survey().revealed
+                    and not self._has_failed(step)
+                    and step.result == self._replay(wanted)
                 )
             if is_match:
                 return step
         return None
+
+    def _has_failed(self, step: Step) -> bool:
+        return is_failure(step.call, step.result or "", self.load_survey().misses)
 
     def _replay(self, call: Call) -> str:
         self.trials.restart()
@@ -119,7 +124,7 @@ def normalize_value(value: Any, schema: Mapping[str, Any]) -> Any:
 
 def _resolve_reference(reference: Reference, source: Step) -> dict[str, Any]:
     """Return the argument that an earlier step's result provides; none if the result lacks it."""
-    for key, value, label in list_fields(source.result or ""):
+    for key, value, label, _ in list_fields(source.result or ""):
         if key == reference.key and label.casefold() == reference.label.casefold():
             return {reference.parameter: value}
     return {}

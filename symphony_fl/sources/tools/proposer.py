@@ -1,214 +1,173 @@
-"""A round's requests: calls first, the wording afterwards (eq. 5 and 6).
+"""A round's tasks: calls first, their wording afterwards (eq. 5 and 6).
 
-The curriculum draws tools, with more weight on those where the network's shared reward is low. The proposer writes a
-group of requests for each sampled call. GRPO trains it on
-
-    reward = 0 for a fault of `checks.py`, and otherwise 1 + (novelty + 4 p (1 - p)) / 2
-
-where p is the solver's success rate, and novelty the distance to the nearest other request for that tool. A request
-that a program cannot confirm earns nothing, however hard it is. Calls before requests: Zhou et al., "ToolGrad", arXiv
-2508.04086.
+Each step offers a few tools. Its dialogues are the user's examples for those, written ones, and requests that none of
+them serves. The curriculum divides the written ones among the tools, with more for those on which the network's
+shared reward is low. Calls before requests: Zhou et al., "ToolGrad", arXiv 2508.04086.
 """
 
 from __future__ import annotations
 
+import logging
 import random
-from collections.abc import Mapping, Sequence
-from contextlib import nullcontext
+from collections import Counter
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass
-from functools import partial
-from itertools import cycle, islice
-from statistics import fmean
+from itertools import chain, cycle, islice
+from typing import cast
 
-import torch
+import numpy as np
 
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl import grpo
-from symphony_fl.learning.rl.batches import Scored
-from symphony_fl.learning.rl.grpo_loss import group_advantages
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
-from symphony_fl.learning.rl.sampling import Rollout
-from symphony_fl.learning.selfplay.chat_writer import ChatWriter
-from symphony_fl.learning.skills import SkillError, Task
+from symphony_fl.learning.skills import Task
 from symphony_fl.learning.tasks.task_sampler import Sampler
-from symphony_fl.sources.tools.checks import find_fault
-from symphony_fl.sources.tools.decoys import draw_decoys, list_rivals, offer_tools, redirect_drafts
-from symphony_fl.sources.tools.drafts import INCOMPLETE, UNSERVED, Draft
-from symphony_fl.sources.tools.skill import ToolSkill
-from symphony_fl.sources.tools.variation import vary_case, vary_words
-from symphony_fl.sources.tools.words import split_words
-from symphony_fl.sources.tools.writing import (
-    build_chat,
-    count_request_tokens,
-    write_requests,
-)
+from symphony_fl.sources.tools.composer import Composer, Composition
+from symphony_fl.sources.tools.examples import list_calls
+from symphony_fl.sources.tools.offers import list_offers
+from symphony_fl.sources.tools.plans import Plan
+from symphony_fl.sources.tools.skill import ADVICE, ToolSkill
+from symphony_fl.sources.tools.writer_training import WriterTrainer
+from symphony_fl.tools.evidence import list_words
 from symphony_fl.tools.short_calls import format_call
 
-TASKS_PER_DRAFT = 1.6  # expected of a group
-OVERSAMPLING = 16  # draws of the curriculum for each draft
-TRAINED_GROUPS = 8  # per round; each costs as much as two of the solver's targets
-_P_REPLY = 0.15  # that a task's episodes continue to the reply, which costs nearly as much as the call
+logger = logging.getLogger(__name__)
 
-
-@dataclass
-class Proposal:
-    """A written request with its fault, and its task if the solver gets it."""
-
-    draft: Draft
-    text: str
-    fault: str
-    task: Task | None = None
+CURRICULUM_DRAWS = 1024  # that estimate the tools' shares
+_WRITER = "writer_"  # before the names of its arrays
 
 
 @dataclass(frozen=True)
-class RequestProposer:
-    """The `TaskProposer` of `selfplay=requests`. It returns exactly `count` tasks.
+class DialogueProposer:
+    """The `TaskProposer` of `selfplay=requests`. It returns `count` tasks for each of a round's `steps`.
 
     Attributes
     ----------
-    sampler : draws kinds of request.
+    sampler : draws tools by the curriculum; None gives them equal shares.
     held_out : the tasks of the evaluation, whose requests are never trained on.
-    writer : another model, "self" for the adapter, or "" for a program.
-    unsampled : how many of the last tasks are only targets. Requests for decoys must be, since nothing can run them.
-    weight : of the proposer's loss; with 0, the base model writes.
+    trainer : trains the writer, unless it is frozen.
     """
 
     skill: ToolSkill
-    sampler: Sampler
+    sampler: Sampler | None
     held_out: Sequence[Task]
-    writer: ChatWriter | str
+    steps: int
     count: int
-    unsampled: int
-    group: int
-    weight: float
-    seed: int
+    trainer: WriterTrainer | None
+    seed: str
 
     def propose(
         self, gradient: PolicyGradient, round: int, meter: Meter
     ) -> tuple[list[Task], list[grpo.Draft]]:
-        """Write the round's tasks. A program words those that the model's requests leave open."""
-        rng = random.Random(f"{self.seed} {round}")
-        policy = gradient.policy
+        """Write the round's tasks, those of the steps in turn."""
         skill = self.skill
-        own = sorted(skill.load_survey().add_providers(set(skill.own_tools)))
-        kinds = self._draw_kinds(round, rng)
+        rng = random.Random(f"{self.seed} {round}")
+        tools = skill.select_own()
+        steps = range((round - 1) * self.steps, round * self.steps)
+        offers = list_offers(tools, skill.add_needed, steps, self.seed)
         with meter.clock("generate"):
-            reserved = {_identify(task.prompt) for task in skill.write_tasks(policy, self.held_out)}
-            drafter = skill.build_drafter(policy, own, rng)
-            drafts = list(map(drafter.draw, kinds))
-            decoys = draw_decoys(drafter.signatures, set(skill.kinds) - {UNSERVED, INCOMPLETE}, rng)
-            contrasts = redirect_drafts(drafts, decoys, rng)[: min(self.unsampled, len(drafts) // 2)]
-            written, rollout = self._write(gradient, [*contrasts, *drafts], rng)
-        signatures = drafter.signatures
-        proposals = [
-            Proposal(draft, text, find_fault(text, draft, list_rivals(draft, signatures, decoys)))
-            for draft, text in written
-        ]
-        places = min(self.unsampled, self.count * len(contrasts) // (len(contrasts) + len(drafts)))
-        last = self._rank(proposals, contrasts, reserved)[:places]
-        if not (ranked := self._rank(proposals, drafts, reserved)):
-            raise SkillError("--test: holds every request that was written for these tools; remove some rows")
-        chosen = list(islice(cycle(ranked), self.count - len(last)))
-        rng.shuffle(chosen)
-        asked = {one.draft.tool for one in last}
-        offered = offer_tools(signatures, [one for one in decoys if one.name in asked], rng)
-        names = [tool["name"] for tool in offered]
+            reserved = {_identify(task.prompt) for task in skill.write_tasks(gradient.policy, self.held_out)}
+            writer = skill.load_writer(gradient.policy)
+            if self.trainer:
+                writer = self.trainer.update_writer(writer)
+            composer = skill.build_composer(writer, tools, sorted(set(chain(*offers))), rng)
+            given = [self._choose_examples(offer, rng) for offer in offers]
+            plans = [self._draw_plans(composer, *pair, round) for pair in zip(offers, given, strict=True)]
+            worded = iter(composer.word_plans(list(chain(*plans))))
+        written = [_replace_lost(own, list(islice(worded, len(own))), reserved) for own in plans]
         tasks = []
-        for proposal in [*chosen, *last]:
-            draft = proposal.draft
-            text = vary_words(proposal.text, draft, list_rivals(draft, signatures, decoys), names, rng)
-            text = vary_case(proposal.text if _identify(text) in reserved else text, rng)
-            has_reply = draft.tool not in asked and rng.random() < _P_REPLY
-            proposal.task = skill.build_task(text, draft, offered, has_reply=has_reply)
-            tasks.append(proposal.task)
-        for one in proposals:
-            answer = "\n".join([*map(format_call, one.draft.chain.calls), one.draft.reply]).strip()
-            meter.record_verdict(one.text, answer, one.fault)
-        meter.add("proposals/written", sum(one.task is not None for one in proposals), len(tasks))
-        if rollout is None or not self.weight:
-            return tasks, []
-        return tasks, [partial(self._score, gradient, rollout, proposals)]
-
-    def _draw_kinds(self, round: int, rng: random.Random) -> list[str]:
-        """Return the drafts' kinds, in the curriculum's proportions. A chance surplus would bias a step to one tool."""
-        count = count_drafts(self.count) if self.writer == "self" else self.count
-        declined = self.skill.list_declined(self.count, rng.random())[:count]
-        drawn = self.sampler.sample(OVERSAMPLING * (count - len(declined)), round, 0)
-        tools = sorted(task.prompt for task in drawn)[rng.randrange(OVERSAMPLING) :: OVERSAMPLING]
-        return declined + rng.sample(tools, len(tools))
-
-    def _write(
-        self, gradient: PolicyGradient, drafts: Sequence[Draft], rng: random.Random
-    ) -> tuple[list[tuple[Draft, str]], Rollout | None]:
-        if isinstance(self.writer, ChatWriter):
-            texts = self.writer.reply(
-                list(map(build_chat, drafts)), count_request_tokens(drafts), rng.getrandbits(31)
+        for offer, examples, planned, own in zip(offers, given, plans, written, strict=True):
+            plain = [] if own else list(map(composer.compose, planned))
+            meter.add("proposals/written", len(own), len(own) + len(plain))
+            chosen = examples + (own or _drop_reserved(plain, reserved) or plain)
+            unserved = self._count_unserved(rng) if chosen else self.count
+            chosen += [composer.decline(composer.draw_unrelated(offer)) for _ in range(unserved)]
+            offered = [tools[name] for name in offer]
+            built = [skill.build_task(one, offered, rng) for one in chosen[: self.count]]
+            tasks.append(list(islice(cycle(rng.sample(built, len(built))), self.count)))
+        for cue, wording, fault in composer.attempts:
+            answer = format_call(
+                {"name": cue.tool["name"], "arguments": {one.name: one.value for one in cue.facts}}
             )
-            return list(zip(drafts, texts, strict=True)), None
-        if not self.writer:
-            return [], None
-        policy = gradient.policy
-        with nullcontext() if self.weight else policy.without_adapter():
-            texts, rollout = write_requests(policy, drafts, self.group, gradient.settings.temperature, rng)
-        return [(drafts[row // self.group], text) for row, text in enumerate(texts)], rollout
+            meter.record_verdict(f"{wording.question} {wording.text}".strip(), answer, fault)
+        if self.trainer:
+            self.trainer.train(gradient, composer, [tools[name] for name in offers[0]], plans[0], meter)
+        return list(chain(*zip(*tasks, strict=True))), []
 
-    def _rank(
-        self, proposals: Sequence[Proposal], drafts: Sequence[Draft], reserved: set[str]
-    ) -> list[Proposal]:
-        """List a distinct faithful request of each draft in turn, so that easy wordings displace no tool."""
-        seen = set(reserved)
-        ranked = []
-        for draft in drafts:
-            faithful = {_identify(one.text): one for one in proposals if one.draft is draft and not one.fault}
-            new = [one for key, one in faithful.items() if key not in seen]
-            seen.update(faithful)
-            plain = Proposal(draft, draft.format_plainly(), "")
-            is_free = _identify(plain.text) not in reserved
-            if not draft.chain.calls:
-                ranked += [(0, one) for one in [*new, plain][:1] if new or is_free]
-                continue
-            ranked += list(enumerate(new))
-            if is_free:
-                ranked.append((self.group if new else 1, plain))
-        ranked.sort(key=lambda pair: pair[0])
-        return [proposal for _, proposal in ranked]
+    def _count_unserved(self, rng: random.Random) -> int:
+        """Return a step's number of requests that no tool serves, rounded at random."""
+        return int(self.count * self.skill.play.unserved + rng.random())
 
-    def _score(
-        self,
-        gradient: PolicyGradient,
-        rollout: Rollout,
-        proposals: Sequence[Proposal],
-        rates: Mapping[Task, float],
-    ) -> list[Scored]:
-        advantages = group_advantages(torch.tensor(compute_rewards(proposals, rates)).view(-1, self.group))
-        tried = {row // self.group for row, one in enumerate(proposals) if one.task and one.task in rates}
-        # Requests for no tool come first, and teach the writer least.
-        groups = sorted(range(len(advantages)), key=lambda group: (group in tried, group))
-        advantages[groups[:-TRAINED_GROUPS]] = 0
-        return [Scored(rollout, gradient.digest(), advantages.flatten(), self.group, self.weight)]
+    def _choose_examples(self, offer: Sequence[str], rng: random.Random) -> list[Composition]:
+        """Return some of the user's examples that need only the offered tools."""
+        fitting = [
+            Composition(calls[-1]["name"] if calls else "", dialogue)
+            for dialogue in self.skill.load_examples()
+            for calls in [list_calls(dialogue)]
+            if all(call["name"] in offer for call in calls)
+        ]
+        places = round((1 - self.skill.play.fraction) * self.count)
+        return rng.sample(fitting, min(len(fitting), places))
+
+    def _draw_plans(
+        self, composer: Composer, offer: Sequence[str], examples: Sequence[Composition], round: int
+    ) -> list[Plan]:
+        """Return plans for the rest of a step, in the curriculum's proportions."""
+        play = self.skill.play
+        count = int(self.count * (1 - play.unserved)) - len(examples) if play.fraction else 0
+        drawn = self.sampler.sample(CURRICULUM_DRAWS, round, 0) if self.sampler else ()
+        weights = Counter([*offer, *(task.prompt for task in drawn)])
+        shares = Counter(dict.fromkeys(offer, 0))
+        for _ in range(count if examples else max(1, count)):
+            shares[min(offer, key=lambda name: (shares[name] + 0.5) / weights[name])] += 1
+        plans = [(name, composer.planner.draw(name, offer)) for name in shares.elements()]
+        for name in sorted(
+            {name for name, plan in plans if not plan} - {name for name, plan in plans if plan}
+        ):
+            logger.warning(
+                "round %d: no sampled call of %s succeeded, so none is taught; %s", round, name, ADVICE
+            )
+        return [plan for _, plan in plans if plan]
 
 
-def count_drafts(tasks: int) -> int:
-    """Return the number of drafts whose groups of requests should yield that many tasks."""
-    return min(tasks, 1 + int(tasks / TASKS_PER_DRAFT))
+class DialogueLearner(grpo.GRPO):
+    """GRPO whose state includes that of a trained writer."""
+
+    def state(self) -> dict[str, np.ndarray]:
+        trainer = self._get_trainer()
+        return super().state() | {
+            _WRITER + name: one for name, one in (trainer.state if trainer else {}).items()
+        }
+
+    def load_state(self, state: dict[str, np.ndarray]) -> None:
+        super().load_state({name: one for name, one in state.items() if not name.startswith(_WRITER)})
+        if trainer := self._get_trainer():
+            trainer.state = {
+                name.removeprefix(_WRITER): one for name, one in state.items() if name.startswith(_WRITER)
+            }
+
+    def _get_trainer(self) -> WriterTrainer | None:
+        return cast(DialogueProposer, self.proposer).trainer
 
 
-def compute_rewards(proposals: Sequence[Proposal], rates: Mapping[Task, float]) -> list[float]:
-    """Return each proposal's reward. One that the solver has not tried gets the mean learnability."""
-    tried = {_identify(one.text): rates[one.task] for one in proposals if one.task and one.task in rates}
-    learnability = {text: 4 * rate * (1 - rate) for text, rate in tried.items()}
-    mean = fmean(learnability.values() or [0.0])
-    rewards = []
-    for proposal in proposals:
-        words = set(split_words(proposal.text))
-        others = [one for one in proposals if one is not proposal and one.draft.kind == proposal.draft.kind]
-        sets = [set(split_words(one.text)) for one in others if not one.fault]
-        novelty = 1 - max((len(words & one) / len(words | one) for one in sets), default=0.0)
-        bonus = (novelty + learnability.get(_identify(proposal.text), mean)) / 2
-        rewards.append(0.0 if proposal.fault else 1 + bonus)
-    return rewards
+def _replace_lost(
+    plans: Sequence[Plan], worded: Sequence[Composition | None], reserved: Container[str]
+) -> list[Composition]:
+    """Return the dialogues, with another of the same tool for each lost one, so that easy wordings displace no tool."""
+    kept = _drop_reserved(worded, reserved)
+    counts = Counter(plan.chain.calls[-1]["name"] for plan in plans)
+    return [
+        one
+        for tool, count in counts.items()
+        for one in islice(cycle(one for one in kept if one.tool == tool), count)
+    ]
+
+
+def _drop_reserved(compositions: Iterable[Composition | None], reserved: Container[str]) -> list[Composition]:
+    """Return the dialogues that do not start with a reserved request."""
+    return [one for one in compositions if one and _identify(one.dialogue.messages[0].text) not in reserved]
 
 
 def _identify(request: str) -> str:
     """Return a request without case and punctuation."""
-    return " ".join(split_words(request))
+    return " ".join(list_words(request))

@@ -1,4 +1,4 @@
-"""Real requests with their calls, as test rows."""
+"""Real requests with their calls, as test rows or as examples."""
 
 from __future__ import annotations
 
@@ -13,9 +13,8 @@ from symphony_fl.data.tool_calls import CALL_START, format_calls, read_calls
 from symphony_fl.data.values import is_conversation
 from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, Stamp
 from symphony_fl.learning.skills.structured import find_calls
-from symphony_fl.sources.tools.drafts import DECLINE
 from symphony_fl.sources.tools.environments.tasks import read_rows
-from symphony_fl.tools.messages import read_messages, read_today
+from symphony_fl.tools.messages import DECLINE, read_messages, read_today
 from symphony_fl.tools.toolkit import Toolkit
 
 _CALL_NAMES = ("calls", "tool_calls", "call", "tool", "function", "answer", "answers")

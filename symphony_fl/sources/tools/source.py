@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
+import json
+import logging
+import math
+import random
+import zlib
 from collections.abc import Iterable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -17,10 +23,9 @@ from symphony_fl.config.rows import WRITER_KEY_VARIABLE, RowsOptions
 from symphony_fl.data.names import list_names
 from symphony_fl.errors import printable
 from symphony_fl.learning.skills.base import SkillError
+from symphony_fl.learning.skills.datasets.row_sets import RowSet
 from symphony_fl.learning.skills.structured import find_calls
 from symphony_fl.learning.tasks.task_sampler import held_out
-from symphony_fl.sources.tools.decoys import MAX_DECOYS
-from symphony_fl.sources.tools.drafts import INCOMPLETE, UNSERVED
 from symphony_fl.sources.tools.environments.limits import choose_limits
 from symphony_fl.sources.tools.environments.skill import EnvironmentSkill
 from symphony_fl.sources.tools.environments.source import (
@@ -31,24 +36,37 @@ from symphony_fl.sources.tools.environments.source import (
     load_format,
 )
 from symphony_fl.sources.tools.environments.tasks import MAX_KINDS
-from symphony_fl.sources.tools.skill import ToolSkill
-from symphony_fl.sources.tools.starter.adapter import STARTER, count_steps
-from symphony_fl.training.choices import ExplainedValues
+from symphony_fl.sources.tools.offers import MAX_UNDIVIDED, OFFERED
+from symphony_fl.sources.tools.skill import INCOMPLETE, UNSERVED, ToolSkill
+from symphony_fl.sources.tools.starter.adapter import StarterAdapter, count_steps
+from symphony_fl.sources.tools.starter.location import STARTER, WRITER
+from symphony_fl.tools.retrieval import MAX_SHOWN, RETRIEVED
+from symphony_fl.training.adjustments.targets import SAMPLING_OPTIONS, SELECTORS
+from symphony_fl.training.choices import Choice, ExplainedValues
 from symphony_fl.training.presets import select_parts
 
 if TYPE_CHECKING:
-    from symphony_fl.learning.rl.grpo import TaskProposer
+    from symphony_fl.learning.model.adapters import Policy
+    from symphony_fl.learning.rl.grpo import GRPO, TaskProposer
+    from symphony_fl.sources.tools.writing import Writer
     from symphony_fl.tools.formats import ToolFormat
     from symphony_fl.training.duration import Costs
 
-REQUEST_TOKENS = 14
-CALL_TOKENS = 32
+logger = logging.getLogger(__name__)
+
+REQUEST_TOKENS = 30  # of a dialogue's messages
+CALL_TOKENS = 40  # of its calls
 DISTINCT_TOKENS = 5  # that each further episode of a group adds
-WRITER_TOKENS = 220  # of the writer's examples
+WRITER_TOKENS = 120  # that the writer reads and writes for a dialogue
+MAX_ROUND_FACTOR = 2  # for a large catalogue
+TOOLS_PER_RUN = 16  # that the default rounds suit
+PREVIEWED = 8  # dialogues per tool
+MAX_PREVIEWED = 200
+PREVIEW_BATCH = 48
 
 
 class Tools(Environments):
-    """Tools without tasks or rewards. The model writes requests for sampled calls, and a program judges."""
+    """Tools without tasks or rewards. A model plays the user who asks for sampled calls."""
 
     name = "tools"
     noun = "tools without rows (kind: tools)"
@@ -59,6 +77,7 @@ class Tools(Environments):
         "writer",
         "cells",
         "checks",
+        "questions",
     )
     unused_options = (
         *Environments.unused_options,
@@ -75,7 +94,9 @@ class Tools(Environments):
     can_validate = False
     suits_whitening = True
     layer_share = 0.65  # the last third alone often fails to tell similar tools apart
-    min_steps = 24
+    min_steps = 0
+    agents = 1
+    rounds = 12
 
     def detect(self, paths: Sequence[str], options: Values) -> bool:
         return bool(options.get("tools")) and not (paths or options.get("env"))
@@ -94,7 +115,7 @@ class Tools(Environments):
             toolsets = skill.load_toolkit().signatures.values()
         except SkillError as error:
             raise LocalRecipeError(str(error)) from None
-        if not plan.given.get("checks", not plan.recipe.rounds):
+        if not plan.given.get("checks", True):
             check_count(skill.load_toolkit())
         values: Values = choose_limits(
             plan.model, tool_format, toolsets, skill.load_rows().examples, thinking=False
@@ -103,29 +124,39 @@ class Tools(Environments):
             values["cells"] = "invented"
         if plan.given.get("levels") != "none":
             values["kinds"] = [UNSERVED, INCOMPLETE, *skill.tool_names][:MAX_KINDS]
-        if not plan.recipe.rounds:  # self-play has been tuned and measured without the starter and the checks
-            values["checks"] = True
-        return {"rows": [values | _choose_start(plan, tool_format) | plan.given]}
+        return {"rows": [values | {"checks": True} | _choose_start(plan, tool_format) | plan.given]}
 
     def choose_defaults(self, plan: PlanContext, general: Values) -> Values:
-        choices = select_parts("tools", "requests", "interpolation", "order")
-        if plan.recipe.learner.prompts:
+        choices = select_parts("tools", "requests", "order")
+        learner = plan.recipe.learner
+        targets = getattr(learner, "supervised", 0)
+        sampling = {f"learner.{name}" for name in (*SAMPLING_OPTIONS, "prompts", "kl", "supervise")}
+        is_asked = plan.keys & sampling or any(key.startswith(SELECTORS) for key in plan.keys)
+        if learner.prompts and (is_asked or ("learner.supervised" in plan.keys and not targets)):
             choices += select_parts("tools", "solver")
-        declines_targets = "learner.supervised" in plan.keys and not getattr(
-            plan.recipe.learner, "supervised", 0
-        )
-        if plan.recipe.learner.prompts and not declines_targets:
-            choices += select_parts("tools", "balance")
-        if plan.recipe.learner.prompts and getattr(plan.recipe.reward, "use", "") == "curriculum":
-            choices += select_parts("tools", "weak_tools")
+            if targets or "learner.supervised" not in plan.keys:
+                choices += select_parts("tools", "balance")
+            if getattr(plan.recipe.reward, "use", "") == "curriculum":
+                choices += select_parts("tools", "weak_tools")
+        else:
+            choices += select_parts("tools", "unsampled")
         if not plan.recipe.tasks.rows[0].test:
             choices += select_parts("tools", "held_out")
         if not plan.recipe.open_ended:
             choices += select_parts("text", "decay")
+        factor = min(MAX_ROUND_FACTOR, len(_build_skill(plan.recipe).own_tools) / TOOLS_PER_RUN)
+        if factor > 1:
+            choices.append(
+                Choice("rounds", math.ceil(factor * self.rounds), "More tools need more dialogues.")
+            )
         return ExplainedValues(choices)
 
     def describe(self, plan: PlanContext, recipe: Recipe) -> list[str]:
         lines = self.describe_tools(plan, recipe)
+        if recipe.rounds and (writer := _find_writer(recipe)):
+            lines.append(
+                f"{'writer':<10} {'trained once for this model' if writer.is_missing() else 'ready'}"
+            )
         skill = _build_skill(recipe)
         if skill.own_tools != skill.tool_names:
             lines += [
@@ -141,9 +172,13 @@ class Tools(Environments):
             rows.metric == "tool_calls" and rows.episodes == "auto",
             "needs metric tool_calls, episodes auto",
         )
-        yield "partition", rows.partition == "iid", "must be iid (half of the tools for each agent) or none"
+        yield (
+            "partition",
+            rows.partition == "iid",
+            "must be iid (a share of the tools for each agent) or none",
+        )
         for key in ("prompt", "answer", "config"):
-            yield key, rows.test, "describes the test rows; name them with --test"
+            yield key, rows.test or rows.questions, "describes the rows of --test or --examples; name some"
 
     def check_recipe(self, recipe: Recipe) -> None:
         super().check_recipe(recipe)
@@ -156,19 +191,9 @@ class Tools(Environments):
         ):
             if value:
                 raise RecipeError(f"{key} = {value}: does not apply to {self.noun}; remove it")
-        given = recipe.selfplay.model_dump(exclude_defaults=True)
-        changed = given.keys() & {"group", "weight"}
-        if "weight" in changed and not recipe.learner.prompts:
-            raise RecipeError(
-                "selfplay.weight: has no effect with learner.prompts=0, where the base model writes"
-            )
-        has_targets = getattr(recipe.learner, "supervised", 0)
-        if given.get("reply_kl") and not has_targets:
-            raise RecipeError(
-                "selfplay.reply_kl: has no effect with learner.supervised=0; remove one of them"
-            )
-        if changed and recipe.tasks.rows[0].writer != "self":
-            raise RecipeError(f"selfplay.{min(changed)}: has no effect unless the writer is self")
+        play = cast(RequestsOptions, recipe.selfplay)
+        if play.weight and recipe.tasks.rows[0].writer != "self":
+            raise RecipeError("selfplay.weight: has no effect unless the writer is self")
 
     def check_privacy(self, recipe: Recipe) -> None:
         raise RecipeError("--epsilon and --audit: concern rows, but this run writes its own requests")
@@ -187,73 +212,96 @@ class Tools(Environments):
             report(
                 "note: the writer's endpoint receives the tools' descriptions and values from their results"
             )
-        if (test := skill.load_test()) is None:
-            if recipe.rounds:
-                report("note: the score is on the model's own requests; --test names real ones")
-            return
-        declined = sum(not find_calls(one.answers[0]) for one in test.examples)
-        for line in (
-            *test.examples.report(),
-            f"{len(test.examples):,} requests, {declined:,} of them without a call",
-        ):
-            report(f"{Path(skill.test).name}: {line}")
+        if rows.questions:
+            _describe_rows(rows.questions, cast(ToolSkill, skill).read_examples(), report)
+        elif not cast(RequestsOptions, recipe.selfplay).fraction:
+            raise SkillError("selfplay.fraction = 0: leaves nothing to train on; name a file with --examples")
+        if (test := skill.load_test()) is not None:
+            _describe_rows(skill.test, test, report)
+        elif recipe.rounds:
+            report("note: the score is on written dialogues; --test names real ones")
 
     def build_skill(self, recipe: Recipe, rows: RowsOptions, **fields: Any) -> EnvironmentSkill:
-        shares = recipe.selfplay.model_dump(include={"unserved", "incomplete"})
         return super().build_skill(
-            recipe, rows, **fields, **shares, invents_cells=rows.cells == "invented", checks=rows.checks
+            recipe,
+            rows,
+            **fields,
+            invents_cells=rows.cells == "invented",
+            checks=rows.checks,
+            play=recipe.selfplay if isinstance(recipe.selfplay, RequestsOptions) else RequestsOptions(),
+            questions=rows.questions,
+            writer=rows.writer,
+            load_writer=partial(_load_writer, recipe),
         )
+
+    def write_preview(self, recipe: Recipe, report: Report) -> str:
+        from symphony_fl.build.learners import recipe_policy
+        from symphony_fl.sources.tools.examples import format_example
+
+        skill = _build_skill(recipe)
+        kinds = (skill.tool_names * PREVIEWED)[: max(MAX_PREVIEWED, len(skill.tool_names))]
+        kinds += [UNSERVED] * round(skill.play.unserved * len(kinds))
+        writer = skill.load_writer(recipe_policy(recipe))
+        rng = random.Random(recipe.seed)
+        lines = []
+        for start in range(0, len(kinds), PREVIEW_BATCH):
+            report(f"writing dialogue {start + 1} of {len(kinds)} ...")
+            written = skill.compose_dialogues(writer, kinds[start : start + PREVIEW_BATCH], rng)
+            lines += [
+                json.dumps(row, ensure_ascii=False)
+                for one in written
+                if (row := format_example(one.dialogue))
+            ]
+        return "".join(f"{line}\n" for line in lines)
+
+    def get_learner(self) -> type[GRPO]:
+        from symphony_fl.sources.tools.proposer import DialogueLearner
+
+        return DialogueLearner
 
     def choose_shares(self, recipe: Recipe, skills: Sequence[Any]) -> tuple[float, float]:
         return 1.0, 1.0
 
     def build_proposer(self, context: ProposerContext) -> TaskProposer:
-        from symphony_fl.learning.selfplay.chat_writer import ChatWriter
-        from symphony_fl.sources.tools.proposer import RequestProposer
+        from symphony_fl.sources.tools.proposer import DialogueProposer
+        from symphony_fl.sources.tools.writer_training import WriterTrainer
 
         recipe = context.recipe
-        options = cast(RequestsOptions, recipe.selfplay)
-        writer = localize_rows(recipe.tasks.rows[0]).writer
-        return RequestProposer(
+        play = cast(RequestsOptions, recipe.selfplay)
+        sampler = None
+        if recipe.learner.prompts:
+            sampler = recipe_sampler(recipe, context.agent, context.memory, context.seed, context.shared)
+        # A run from an earlier one writes other dialogues.
+        start = (
+            zlib.crc32(context.start.tobytes()) if recipe.adapter.start and context.start is not None else ""
+        )
+        return DialogueProposer(
             context.skills[0],
-            recipe_sampler(recipe, context.agent, context.memory, context.seed, context.shared),
+            sampler,
             held_out(recipe.tasks.skills, recipe.tasks.held_out, recipe.tasks.held_out_seed),
-            writer
-            if writer in ("", "self")
-            else ChatWriter(writer, WRITER_KEY_VARIABLE, recipe.model.device, recipe.model.dtype),
+            recipe.learner.steps,
             _count_tasks(recipe),
-            _count_unsampled(recipe),
-            options.group,
-            options.weight if recipe.learner.prompts else 0.0,  # without sampling, no GRPO loss is computed
-            context.seed,
+            WriterTrainer(play.group, play.weight) if play.weight else None,
+            f"{context.seed}{start}",
         )
 
     def adjust_costs(self, recipe: Recipe, costs: Costs) -> Costs:
         skill = _build_skill(recipe)
+        shown = len(skill.tool_names) if len(skill.tool_names) <= MAX_SHOWN or not skill.checks else RETRIEVED
+        offered = len(skill.own_tools) if len(skill.own_tools) <= MAX_UNDIVIDED else OFFERED
         return costs._replace(
-            prefix=costs.prefix * min(1, (len(skill.own_tools) + MAX_DECOYS) / len(skill.tool_names)),
+            prefix=costs.prefix * offered / shown,
             prompt=REQUEST_TOKENS + CALL_TOKENS,
             completion=DISTINCT_TOKENS,
-            longest=2 * CALL_TOKENS,
+            longest=CALL_TOKENS,
         )
 
     def estimate_proposer(self, recipe: Recipe, costs: Costs) -> tuple[float, float]:
-        from symphony_fl.sources.tools.proposer import TRAINED_GROUPS, count_drafts
-
-        writing = costs._replace(
-            prefix=WRITER_TOKENS, prompt=0, completion=REQUEST_TOKENS, longest=CALL_TOKENS
-        )
-        options = cast(RequestsOptions, recipe.selfplay)
-        writer = recipe.tasks.rows[0].writer
-        seconds = 0.0
-        if writer == "self":
-            drafts = count_drafts(_count_tasks(recipe))
-            seconds = writing.sample(drafts, options.group)
-            if options.weight and recipe.learner.prompts:
-                seconds += writing.train(min(drafts, TRAINED_GROUPS), options.group)
-        elif writer:
-            seconds = writing.sample(_count_tasks(recipe))
-        return super().estimate_proposer(recipe, costs)[0], seconds
+        once = super().estimate_proposer(recipe, costs)[0]
+        writing = costs._replace(prefix=0, prompt=WRITER_TOKENS, completion=0)
+        if recipe.rounds and (writer := _find_writer(recipe)):
+            once += writer.estimate_seconds(writing._replace(prompt=REQUEST_TOKENS))
+        return once, writing.sample(recipe.learner.steps * _count_tasks(recipe))
 
 
 TOOLS = Tools()
@@ -264,26 +312,52 @@ def _build_skill(recipe: Recipe) -> ToolSkill:
 
 
 def _choose_start(plan: PlanContext, tool_format: ToolFormat) -> Values:
-    """Return the options of `tasks.rows` that select the starter, by default only without rounds."""
+    """Return the options of `tasks.rows` that select the starter, unless the run has another start."""
     adapter = plan.recipe.adapter
-    wanted = plan.given.get("warm_start_tools", "" if plan.recipe.rounds else STARTER)
+    wanted = plan.given.get("warm_start_tools", STARTER)
     if wanted != STARTER or plan.given.get("warm_start") == 0 or adapter.start or adapter.kind != "lora":
         return choose_warm_start(plan, tool_format)
     return {"warm_start": count_steps(plan.recipe.model.name), "warm_start_tools": STARTER}
 
 
+def _find_writer(recipe: Recipe) -> StarterAdapter | None:
+    """Return the adapter that plays the user, if the run's own model does and is trained for that."""
+    steps = getattr(recipe.selfplay, "bootstrap", 0)
+    is_own = localize_rows(recipe.tasks.rows[0]).writer == "self"
+    return (
+        StarterAdapter(recipe, steps, WRITER) if steps and is_own and recipe.adapter.kind == "lora" else None
+    )
+
+
+def _load_writer(recipe: Recipe, policy: Policy, *, is_local: bool = False) -> Writer:
+    """Return the run's writer. With `is_local`, the base model replaces another one, which might not repeat itself."""
+    from symphony_fl.learning.selfplay.chat_writer import ChatWriter
+    from symphony_fl.sources.tools.writing import Writer
+
+    name = localize_rows(recipe.tasks.rows[0]).writer
+    if name not in ("", "self") and not is_local:
+        return Writer(
+            policy, None, ChatWriter(name, WRITER_KEY_VARIABLE, recipe.model.device, recipe.model.dtype)
+        )
+    if (adapter := _find_writer(recipe)) is None:
+        return Writer(policy, None)
+    with policy.holding(policy.get()):  # a missing adapter is trained in the policy
+        return Writer(policy, adapter.load(policy, logger.warning))
+
+
+def _describe_rows(path: str, rows: RowSet, report: Report) -> None:
+    declined = sum(not find_calls(one.answers[0]) for one in rows.examples)
+    for line in (
+        *rows.examples.report(),
+        f"{len(rows.examples):,} requests, {declined:,} of them without a call",
+    ):
+        report(f"{Path(path).name}: {line}")
+
+
 def _count_tasks(recipe: Recipe) -> int:
-    """Return the tasks of a round. If all targets are taught, they include GRPO's prompts."""
+    """Return the tasks of a step. If all targets are taught, they include GRPO's prompts."""
     learner = recipe.learner
     targets: int = getattr(learner, "supervised", 0)
     if getattr(learner, "supervise", "") == "unsolved":
-        return learner.steps * (learner.prompts + targets)
-    return learner.steps * max(learner.prompts, targets)
-
-
-def _count_unsampled(recipe: Recipe) -> int:
-    """Return the tasks of a round that the solver learns only as targets."""
-    learner = recipe.learner
-    if getattr(learner, "supervise", "") == "unsolved":
-        return 0
-    return _count_tasks(recipe) - learner.steps * learner.prompts
+        return learner.prompts + targets
+    return max(learner.prompts, targets)

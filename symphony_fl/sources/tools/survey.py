@@ -1,27 +1,28 @@
-"""The values that tools accept, found by calling those that the owner allows.
+"""The values that tools accept, found by calling those that the owner allows. No result is read for its meaning.
 
-Readers list candidates. A parameter that rejects a made-up text takes the candidates that it accepts, and any other
-those with a related name. An id comes from another tool's result, which makes a chain. The records of
-that result may have to be in a state that the description names.
+Tools without arguments list candidates. A tool's result for made-up values is a miss if a candidate changes it. A
+parameter on which that depends takes only the candidates that it accepts, and any other also those with a related
+name. An id comes from another tool's result, which makes a chain.
 """
 
 from __future__ import annotations
 
-import logging
 import random
-from collections import Counter
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from symphony_fl.sources.tools.chains import Chain, Link, Parameter, draw_chain
-from symphony_fl.sources.tools.results import LABELS, is_failure, is_id, list_fields
-from symphony_fl.sources.tools.states import read_states, select_required
+from symphony_fl.sources.tools.chains import Chain, ChainSampler, Link, Parameter, list_records
+from symphony_fl.sources.tools.results import is_error, list_fields, mask_arguments
 from symphony_fl.sources.tools.trials import Trials
-from symphony_fl.sources.tools.values import is_free_text, list_properties, list_texts
-from symphony_fl.sources.tools.words import VERB_CONCEPTS, find_concepts
-from symphony_fl.tools.tool import NOT_EXECUTED
-
-logger = logging.getLogger(__name__)
+from symphony_fl.sources.tools.values import (
+    Schema,
+    find_bounds,
+    is_free_text,
+    list_free_texts,
+    list_properties,
+)
+from symphony_fl.sources.tools.words import list_stems, split_name
 
 MAX_CALLS = 4  # of a chain
 PASSES = 3  # over the tools, since one may need another's results
@@ -29,9 +30,7 @@ ATTEMPTS = 24  # at a successful call, per pass
 PROBED_LISTS = 6  # per parameter
 PROBED_VALUES = 24  # per list
 VARIANTS = 8  # that show whether a result reveals the arguments
-SEARCHES = 16  # that show the states of a provider's records
 MADE_UP = "Zyxquorv"
-_GENERAL = VERB_CONCEPTS | find_concepts(*LABELS, "id", "query")
 
 
 @dataclass
@@ -40,21 +39,25 @@ class Survey:
 
     Attributes
     ----------
-    origins : the provider or the known values of parameters.
-    lookups : the readers that only prepare other calls.
+    values : known values of free texts.
+    closed : the parameters that reject a made-up text.
+    links : the providers of ids.
+    misses : as in `chains.Misses`.
+    lookups : the tools that only prepare other calls.
     revealed : the parameters whose tried values each gave a result of their own, repeatably.
-    written : further values, by the digest of the model that wrote them.
     """
 
-    origins: dict[Parameter, Link | list[Any]] = field(default_factory=dict)
+    values: dict[Parameter, list[str]] = field(default_factory=dict)
+    closed: set[Parameter] = field(default_factory=set)
+    links: dict[Parameter, Link] = field(default_factory=dict)
+    misses: dict[str, str] = field(default_factory=dict)
     lookups: set[str] = field(default_factory=set)
     revealed: set[Parameter] = field(default_factory=set)
-    written: dict[bytes, dict[Parameter, list[str]]] = field(default_factory=dict)
 
     def add_providers(self, tools: set[str]) -> set[str]:
         """Return the tools with all that their chains need."""
-        links = [one for (tool, _), one in self.origins.items() if tool in tools and isinstance(one, Link)]
-        return tools | self.add_providers({one.tool for one in links}) if links else tools
+        providers = {link.tool for (tool, _), link in self.links.items() if tool in tools}
+        return tools | self.add_providers(providers) if providers else tools
 
 
 def survey_tools(trials: Trials) -> Survey:
@@ -66,17 +69,21 @@ class _Surveyor:
     def __init__(self, trials: Trials) -> None:
         self._trials = trials
         self._rng = random.Random(0)
-        self._survey = Survey(lookups=set(trials.list_catalogues()))
+        self._survey = Survey()
         self._lists: dict[tuple[str, str], list[str]] = {}  # by tool and key
         self._solved: dict[str, Chain] = {}
 
     def run(self) -> Survey:
         trials = self._trials
-        for tool in trials.list_catalogues():
+        survey = self._survey
+        for tool in sorted(trials.list_catalogues(), key=lambda tool: tool not in trials.readers):
             trials.restart()
-            self._add_lists(tool, trials.call(tool, {}))
+            result = trials.call(tool, {})
+            if tool in trials.readers or (len(list_fields(result)) > 1 and trials.call(tool, {}) == result):
+                survey.lookups.add(tool)
+                self._add_lists(tool, result)
         order = sorted(
-            trials.signatures, key=lambda tool: (bool(self._list_ids(tool)), tool not in trials.readers)
+            trials.signatures, key=lambda tool: (tool not in survey.lookups, tool not in trials.readers)
         )
         for _ in range(PASSES):
             pending = [tool for tool in order if tool not in self._solved]
@@ -84,138 +91,167 @@ class _Surveyor:
                 self._study_tool(tool)
             if not self._solved.keys() & pending:
                 break
-        if failed := [tool for tool in order if tool not in self._solved]:
-            logger.warning(
-                "no sampled call of %s succeeded; allow a tool that lists valid values, or add `examples` to a schema",
-                ", ".join(failed),
-            )
-        links = {key: one for key, one in self._survey.origins.items() if isinstance(one, Link)}
-        states = {link: self._list_states(link) for link in dict.fromkeys(links.values())}
-        for (tool, name), link in links.items():
-            required = select_required(trials.signatures[tool]["description"], states[link])
-            self._survey.origins[tool, name] = link._replace(states=required)
-        self._survey.lookups |= {link.tool for link in states} & trials.readers
-        return self._survey
+        providers = {link.tool for link in survey.links.values()}
+        survey.lookups |= providers & {*trials.readers, *survey.misses}
+        return survey
 
     def _add_lists(self, tool: str, result: str) -> None:
-        if is_failure(result) or result == NOT_EXECUTED:
-            return
-        for key, value, _ in list_fields(result):
+        for key, value, *_ in () if is_error(result) else list_fields(result):
             if isinstance(value, str) and value not in self._lists.setdefault((tool, key), []):
                 self._lists[tool, key].append(value)
 
-    def _list_ids(self, tool: str) -> list[str]:
-        return list(filter(is_id, self._trials.signatures[tool]["parameters"].get("required", ())))
+    def _try_tool(
+        self,
+        tool: str,
+        links: Mapping[str, Link],
+        texts: Mapping[str, list[str]],
+        given: Mapping[str, Any] | None = None,
+    ) -> Chain:
+        """Try a call with these providers and candidates of its parameters."""
+        survey = self._survey
+
+        def draw_text(called: str, name: str, schema: Schema) -> str:
+            values = texts.get(name) if called == tool else survey.values.get((called, name))
+            return self._rng.choice(values or [MADE_UP])
+
+        others = {parameter: link for parameter, link in survey.links.items() if parameter[0] != tool}
+        own = {(tool, name): link for name, link in links.items()}
+        return ChainSampler(self._trials, others | own, survey.misses, draw_text, self._rng).draw(tool, given)
 
     def _study_tool(self, tool: str) -> None:
-        """Find a successful call, and then vary one argument at a time."""
+        """Record a tool's values and providers: by their names, and then by its results."""
+        survey = self._survey
         schema = self._trials.signatures[tool]["parameters"]
-        origins = self._survey.origins
-        lists = {name: self._rank_lists(tool, name, one) for name, one in list_texts(tool, schema)}
+        lists = {name: self._rank_lists(tool, name, one) for name, one in list_free_texts(tool, schema)}
         for name, ranked in lists.items():
-            origins[tool, name] = [value for is_related, values in ranked if is_related for value in values]
-        links = {name: self._rank_links(tool, name) for name in self._list_ids(tool)}
-        for attempt in range(ATTEMPTS):
-            chosen = {(tool, name): one[attempt % len(one)] for name, one in links.items() if one}
-            guesses = {
-                (tool, name): self._rng.choice(one)[1] for name, one in lists.items() if one and attempt
+            survey.values[tool, name] = [
+                value for is_related, values in ranked if is_related for value in values
+            ]
+        links = {name: ranked for name in _list_open(schema) if (ranked := self._rank_links(tool, name))}
+        named = {name: ranked[0][1] for name, ranked in links.items() if ranked[0][0]}
+        survey.links |= {(tool, name): link for name, link in named.items()}
+        if not self._trials.can_run(tool):
+            return
+        baselines = [self._try_tool(tool, {}, {}) for _ in range(VARIANTS)]
+        usual = {_mask_result(one) for one in baselines if one.has_succeeded}
+        found = None
+        for attempt in range(ATTEMPTS if len(usual) < 2 and (links or any(lists.values())) else 0):
+            chosen = {
+                name: self._rng.choice(one)[1] for name, one in links.items() if self._rng.random() < 0.5
             }
-            chain = draw_chain(self._trials, {**origins, **guesses, **chosen}, tool, self._rng)
-            if chain.has_succeeded and len(chain.calls) <= MAX_CALLS:
+            chosen = chosen if attempt else named
+            texts = {
+                name: self._rng.choice(one if attempt else one[:1])[1] for name, one in lists.items() if one
+            }
+            chain = self._try_tool(tool, chosen, texts)
+            if chain.has_succeeded and len(chain.calls) <= MAX_CALLS and _mask_result(chain) not in usual:
+                found = chain
                 break
+        if found:
+            survey.misses |= dict.fromkeys([tool] * len(usual), min(usual, default=""))
+            self._solved[tool] = found
+            self._probe_parameters(
+                tool, chosen, named, {name: [one for _, one in lists[name]] for name in lists}
+            )
+        elif len(usual) > 1 or (usual and not _list_open(schema)):
+            self._solved[tool] = next(one for one in baselines if one.has_succeeded)
         else:
             return
-        self._solved[tool] = chain
-        origins.update(chosen)
-        for name, one in list_properties(schema).items():
-            if is_free_text(one) and (tool, name) not in chosen:
-                self._probe_texts(tool, name, [values for _, values in lists[name]])
-        if tool in self._trials.readers and len(list_fields(chain.results[-1])) > 1:
-            self._add_lists(tool, chain.results[-1])
-        if len(chain.calls) == 1:
+        if tool in self._trials.readers and len(list_fields(self._solved[tool].results[-1])) > 1:
+            self._add_lists(tool, self._solved[tool].results[-1])
+        if len(self._solved[tool].calls) == 1:
             self._find_revealed(tool)
 
-    def _rank_lists(self, tool: str, name: str, schema: Any) -> list[tuple[bool, list[str]]]:
+    def _rank_lists(self, tool: str, name: str, schema: Schema) -> list[tuple[bool, list[str]]]:
         """Return the likeliest lists of a parameter's values, each after whether its name is related."""
-        subject = find_concepts(name) - _GENERAL or find_concepts(tool) - _GENERAL
-        subject |= find_concepts(str(schema.get("description", ""))) - _GENERAL
-        server = self._trials.origins.get(tool)
+        subject = list_stems(name, str(schema.get("description", "")))
+        origins = self._trials.origins
 
         def rank(source: tuple[str, str]) -> tuple[bool, bool]:
             reader, key = source
-            topic = find_concepts(key) - _GENERAL or find_concepts(reader)
-            return bool(subject & topic) and is_id(key) == is_id(name), self._trials.origins.get(
-                reader
-            ) == server
+            is_related = subject & list_stems(key) or list_stems(name) & list_stems(reader)
+            return origins.get(reader) == origins.get(tool), bool(is_related)
 
-        ranked = [(rank(one)[0], self._lists[one]) for one in sorted(self._lists, key=rank, reverse=True)]
+        ranked = [(all(rank(one)), self._lists[one]) for one in sorted(self._lists, key=rank, reverse=True)]
         examples = [one for one in schema.get("examples", ()) if isinstance(one, str)]
         return [one for one in [(True, examples), *ranked] if one[1]][:PROBED_LISTS]
 
-    def _rank_links(self, tool: str, name: str) -> list[Link]:
-        """Return the tools of the same server that return a new id of a related kind, the likeliest first."""
-        signature = self._trials.signatures[tool]
-        note = str(list_properties(signature["parameters"]).get(name, {}).get("description", ""))
-        subject = (
-            find_concepts(name, note) - _GENERAL or find_concepts(tool, signature["description"]) - _GENERAL
-        )
+    def _rank_links(self, tool: str, name: str) -> list[tuple[bool, Link]]:
+        """Return the tools of the same server that return a new id, each after whether its key names the parameter."""
+        signatures = self._trials.signatures
+        words = split_name(name)
+        subject = list_stems(tool, signatures[tool]["description"])
         ranks = {}
         for provider, chain in self._solved.items():
             if self._trials.origins.get(provider) != self._trials.origins.get(tool):
                 continue
             given = list(map(str, chain.calls[-1]["arguments"].values()))
-            about = find_concepts(provider, self._trials.signatures[provider]["description"])
-            for key, value, _ in list_fields(chain.results[-1]):
-                if (
-                    is_id(key)
-                    and str(value) not in given
-                    and subject & (find_concepts(key) - _GENERAL or about)
-                ):
-                    ranks[Link(provider, key)] = (
-                        provider not in self._trials.readers,
-                        len(chain.calls),
-                        not given,
-                    )
-        return sorted(ranks, key=ranks.__getitem__)
-
-    def _list_states(self, link: Link) -> list[str]:
-        """Return the states that tell a provider's records apart."""
-        observed: list[set[str]] = []
-        for _ in range(SEARCHES):
-            chain = draw_chain(self._trials, self._survey.origins, link.tool, self._rng)
-            if chain.has_succeeded:
-                observed += read_states(chain.results[-1], link.key).values()
-        counts = Counter(state for own in observed for state in own)
-        return [state for state, count in counts.items() if count < len(observed)]
+            about = list_stems(provider, signatures[provider]["description"])
+            for key in dict.fromkeys(one.key for one in list_fields(chain.results[-1]) if one.is_id):
+                if any(str(one.value) not in given for one in list_records(chain.results[-1], key)):
+                    ending = split_name(key)
+                    rest = list_stems(*words[: -len(ending)])
+                    is_named = words[-len(ending) :] == ending and rest <= about
+                    is_reader = provider in self._trials.readers
+                    ranks[Link(provider, key)] = is_named, is_reader, len(subject & about), bool(given)
+        return [(ranks[link][0], link) for link in sorted(ranks, key=ranks.__getitem__, reverse=True)]
 
     def _vary(self, tool: str, name: str, value: Any) -> Chain:
         """Try the tool's successful call with one other argument."""
-        arguments = self._solved[tool].calls[-1]["arguments"] | {name: value}
-        return draw_chain(self._trials, self._survey.origins, tool, self._rng, arguments)
+        links = {key: link for (own, key), link in self._survey.links.items() if own == tool and key != name}
+        return self._try_tool(tool, links, {}, self._solved[tool].calls[-1]["arguments"] | {name: value})
 
-    def _probe_texts(self, tool: str, name: str, lists: list[list[str]]) -> None:
-        """Record the accepted values of a parameter, unless it accepts any."""
-        if self._vary(tool, name, MADE_UP).has_succeeded:
-            return
-        accepted = []
-        for values in lists:
-            tried = self._rng.sample(values, min(len(values), PROBED_VALUES))
-            valid = [one for one in tried if self._vary(tool, name, one).has_succeeded]
-            accepted += values if valid == tried else valid
-        self._survey.origins[tool, name] = list(dict.fromkeys(accepted))
+    def _probe_parameters(
+        self,
+        tool: str,
+        chosen: Mapping[str, Link],
+        named: Mapping[str, Link],
+        lists: Mapping[str, list[list[str]]],
+    ) -> None:
+        """Keep the providers and the values on which the tool's successful call depends."""
+        survey = self._survey
+        survey.links |= {(tool, name): link for name, link in chosen.items()}
+        for name, schema in list_properties(self._trials.signatures[tool]["parameters"]).items():
+            if name not in chosen and (name in named or not is_free_text(schema)):
+                continue
+            if self._vary(tool, name, MADE_UP if is_free_text(schema) else 1).has_succeeded:
+                if name not in named:
+                    survey.links.pop((tool, name), None)
+            elif name not in chosen:
+                accepted = []
+                for values in lists[name]:
+                    tried = self._rng.sample(values, min(len(values), PROBED_VALUES))
+                    valid = [one for one in tried if self._vary(tool, name, one).has_succeeded]
+                    accepted += values if valid == tried else valid
+                survey.values[tool, name] = list(dict.fromkeys(accepted))
+                survey.closed.add((tool, name))
 
     def _find_revealed(self, tool: str) -> None:
         """Record the parameters that the tool's result tells apart."""
-        drawn = [draw_chain(self._trials, self._survey.origins, tool, self._rng) for _ in range(VARIANTS)]
+        texts = {name: values for (own, name), values in self._survey.values.items() if own == tool}
+        calls = [self._try_tool(tool, {}, texts).calls[0]["arguments"] for _ in range(VARIANTS)]
         for name in self._trials.signatures[tool]["parameters"]["properties"]:
-            calls = [one.calls[0]["arguments"] for one in drawn if name in one.calls[0]["arguments"]]
-            values = list({repr(one[name]): one[name] for one in calls}.values())
+            values = list({repr(one[name]): one[name] for one in calls if name in one}.values())
             if len(values) < 2:
                 continue
-            *results, repeated = (self._vary(tool, name, one).results[0] for one in [*values, values[0]])
-            if (
-                len(set(results)) == len(results)
-                and repeated == results[0]
-                and not any(map(is_failure, results))
-            ):
+            *chains, repeated = (self._vary(tool, name, one) for one in [*values, values[0]])
+            is_distinct = len({one.results[-1] for one in chains if one.has_succeeded}) == len(chains)
+            if is_distinct and repeated.results == chains[0].results:
                 self._survey.revealed.add((tool, name))
+
+
+def _list_open(schema: Schema) -> list[str]:
+    """Return the required parameters that could take an id: free texts, and integers without an upper bound."""
+    return [
+        name
+        for name, one in list_properties(schema).items()
+        if name in schema.get("required", ())
+        and (
+            is_free_text(one)
+            or (one["type"] == "integer" and "enum" not in one and find_bounds(one)[1] > 1e6)
+        )
+    ]
+
+
+def _mask_result(chain: Chain) -> str:
+    return mask_arguments(chain.results[-1], chain.calls[-1]["arguments"])

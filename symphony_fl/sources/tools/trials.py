@@ -6,7 +6,6 @@ from collections.abc import Callable
 from copy import deepcopy
 from functools import partial
 
-from symphony_fl.sources.tools.words import READING, find_concepts, split_name
 from symphony_fl.tools.permissions import Access
 from symphony_fl.tools.seeding import call_seeded, restore_generators
 from symphony_fl.tools.servers.server import Server, Session
@@ -22,7 +21,7 @@ class Trials:
     ----------
     signatures : of the offered tools, by name.
     origins : the server of each tool that has one.
-    readers : the tools that seem to only read. A name can suggest that, so this permits nothing.
+    readers : the tools that only read, by their owner's word or their server's hint. A hint permits nothing.
     """
 
     def __init__(self, load: Callable[[], Toolkit], seconds: float, *, is_dry: bool = False) -> None:
@@ -44,12 +43,20 @@ class Trials:
         self.readers = set(filter(self._is_reader, {*self.signatures, *self._allowed}))
 
     def list_catalogues(self) -> list[str]:
-        """Return the readers that need no argument, including allowed ones that the model is not offered."""
+        """Return the tools that need no argument and may be readers, including those that are not offered."""
         schemas = {name: one["inputSchema"] for name, one in self._allowed.items()}
         schemas |= {name: one["parameters"] for name, one in self.signatures.items()}
         return [
-            name for name, schema in schemas.items() if name in self.readers and not schema.get("required")
+            name
+            for name, schema in schemas.items()
+            if self.can_run(name)
+            and not schema.get("required")
+            and (name in self.readers or (self._get_hint(name) is None and not schema.get("properties")))
         ]
+
+    def can_run(self, name: str) -> bool:
+        """Return whether calls of a tool are executed."""
+        return self._access[name].runs_in_training and not self._is_dry
 
     def restart(self) -> None:
         """Return to the initial state, unless that needs a new process."""
@@ -69,7 +76,7 @@ class Trials:
         if not self._tools:
             self._open()
         tool = self._tools.get(name)
-        runs = self._access[name].runs_in_training and not self._is_dry
+        runs = self.can_run(name)
 
         def run() -> object:
             if tool is None:  # a reader that the model is not offered
@@ -100,9 +107,10 @@ class Trials:
         self._tools = toolkit.bind_tools(toolkit.take_instance(""), self._sessions.values())
 
     def _is_reader(self, name: str) -> bool:
-        hint = self._allowed.get(name, {}).get("annotations", {}).get("readOnlyHint")
-        is_likely = READING & find_concepts(*split_name(name)[:1]) if hint is None else hint
-        return self._access[name] is Access.READS or bool(is_likely)
+        return self._access[name] is Access.READS or self._get_hint(name) is True
+
+    def _get_hint(self, name: str) -> object:
+        return self._allowed.get(name, {}).get("annotations", {}).get("readOnlyHint")
 
 
 def _list_allowed(server: Server) -> list[str]:

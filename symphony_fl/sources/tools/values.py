@@ -6,14 +6,11 @@ import math
 import random
 import re
 from collections.abc import Callable, Iterator, Mapping
-from datetime import datetime, timedelta
-from typing import Any, NamedTuple
-
-from symphony_fl.sources.tools.results import is_id
+from typing import Any
 
 Schema = Mapping[str, Any]
-DrawText = Callable[[str], Any]
-"""Returns a value for the name of a parameter that takes free text."""
+DrawText = Callable[[str, Schema], Any]
+"""Returns a value for the name and the schema of a parameter that takes free text."""
 
 USUAL_RANGE = 60  # of a number without bounds
 MAX_ITEMS = 8
@@ -22,19 +19,9 @@ _P_OPTIONAL = 0.5  # a model learns to omit rarer arguments, even if the request
 _P_BOUND = 0.12  # of a number in a wide, closed range
 _P_ROUND = 0.6  # of a multiple of five, in a wide range
 _P_FRACTION = 0.3
+_P_EXAMPLE = 0.5
 _WIDE_RANGE = 30
-_RANGE = re.compile(r"(?<![\w.-])(-?\d{1,9}(?:\.\d+)?) ?(?:to|and|-) ?(\d{1,9}(?:\.\d+)?)")
-_FORMATS = {"date": "%Y-%m-%d", "time": "%H:%M:%S", "date-time": "%Y-%m-%dT%H:%M:%S"}
-_FIRST_DAY = datetime(2025, 1, 1)
-_HOURS = 5 * 365 * 24
-
-
-class Detail(NamedTuple):
-    """A value that a request must state. `choices` are all values of an enumeration."""
-
-    name: str
-    value: Any
-    choices: tuple[Any, ...] = ()
+_RANGE = re.compile(r"(?<![\w.-])(-?\d{1,9}(?:\.\d+)?) ?(?:[^\W\d]{1,3}|-) ?(\d{1,9}(?:\.\d+)?)")
 
 
 def simplify_schema(schema: Any) -> dict[str, Any]:
@@ -56,29 +43,28 @@ def list_properties(schema: Schema) -> dict[str, dict[str, Any]]:
 
 def is_free_text(schema: Schema) -> bool:
     """Return whether a simplified schema leaves a text open."""
-    is_fixed = schema.get("enum") or "const" in schema or schema.get("format") in _FORMATS
-    return schema["type"] == "string" and not is_fixed
+    return schema["type"] == "string" and not (schema.get("enum") or "const" in schema)
 
 
-def list_texts(name: str, schema: Schema) -> Iterator[tuple[str, Schema]]:
+def list_free_texts(name: str, schema: Schema) -> Iterator[tuple[str, Schema]]:
     """Yield the name and the schema of each free text, at any depth."""
     if is_free_text(schema):
         yield name, schema
     elif schema["type"] == "array":
         note = {"description": schema.get("description", "")}
-        yield from list_texts(name, note | simplify_schema(schema.get("items")))
+        yield from list_free_texts(name, note | simplify_schema(schema.get("items")))
     for key, one in list_properties(schema).items():
-        yield from list_texts(key, one)
+        yield from list_free_texts(key, one)
 
 
 def draw_value(rng: random.Random, name: str, schema: Schema, draw_text: DrawText) -> Any:
-    """Return a value for a simplified schema."""
+    """Return a value for a simplified schema. A property is left out if `draw_text` gives None."""
     if "const" in schema:
         return schema["const"]
     if schema.get("enum"):
         return rng.choice(schema["enum"])
-    if schema.get("format") in _FORMATS:
-        return (_FIRST_DAY + timedelta(hours=rng.randrange(_HOURS))).strftime(_FORMATS[schema["format"]])
+    if schema.get("examples") and rng.random() < _P_EXAMPLE:
+        return rng.choice(schema["examples"])
     match schema["type"]:
         case "integer" | "number":
             return _draw_number(rng, schema)
@@ -92,19 +78,19 @@ def draw_value(rng: random.Random, name: str, schema: Schema, draw_text: DrawTex
             ]
         case "object":
             return _draw_object(rng, schema, draw_text)
-    return draw_text(name)
+    return draw_text(name, schema)
 
 
-def list_details(name: str, value: Any, schema: Schema) -> Iterator[Detail]:
-    """Yield the parts of a value that its schema does not fix."""
+def list_scalars(name: str, value: Any, schema: Schema) -> Iterator[tuple[str, Any, Schema]]:
+    """Yield the name, the value and the schema of each part of a value that its schema does not fix."""
     if isinstance(value, dict):
         for key, item in value.items():
-            yield from list_details(key, item, simplify_schema(schema.get("properties", {}).get(key)))
+            yield from list_scalars(key, item, simplify_schema(schema.get("properties", {}).get(key)))
     elif isinstance(value, list):
         for item in value:
-            yield from list_details(name, item, simplify_schema(schema.get("items")))
+            yield from list_scalars(name, item, simplify_schema(schema.get("items")))
     elif value is not None and "const" not in schema:
-        yield Detail(name, value, tuple(schema.get("enum", ())))
+        yield name, value, schema
 
 
 def find_bounds(schema: Schema) -> tuple[float, float]:
@@ -126,7 +112,7 @@ def _draw_object(rng: random.Random, schema: Schema, draw_text: DrawText) -> dic
     for name, one in properties.items():
         value = draw_value(rng, name, one, draw_text)
         is_drawn = rng.random() < share
-        if name in required or (is_drawn and value != one.get("default") and not is_id(name)):
+        if value is not None and (name in required or (is_drawn and value != one.get("default"))):
             values[name] = value
     return values
 

@@ -1,61 +1,54 @@
-"""English words as concepts: a stem, or a group of general verbs. The lists are model-written."""
+"""The words of identifiers and descriptions, by which tools and values are related."""
 
 from __future__ import annotations
 
+import math
 import re
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
+from itertools import chain
 
-VERBS = (
-    ("get", "show", "check", "tell", "give", "read", "list", "fetch", "view"),
-    ("find", "search", "locate"),
-    ("set", "change", "make", "put", "turn", "switch", "adjust", "update"),
-    ("add", "increase", "extend", "raise"),
-    ("remove", "decrease", "reduce", "shorten", "lower", "subtract", "take", "cut"),
-    ("start", "create", "begin"),
-    ("delete", "cancel", "erase"),
-)
-READING = frozenset(("get", "find"))
-DIRECTIONS = {"up": "add", "down": "remove"}
-RELATIVE = frozenset(DIRECTIONS.values())
-NEGATIONS = frozenset(("no", "not", "t", "without", "off", "never", "disable", "false"))
-FILLERS = frozenset(
-    "a an the of to in on at by for with from and or if it its is are has that this my me i you can could would "
-    "like want need please s".split()
-)
-NUMBERS = "zero one two three four five six seven eight nine ten eleven twelve".split()
-_WORD = re.compile(r"\d+(?:\.\d+)?|[^\W\d_]+")
-_SUFFIX = re.compile(r"(?<=\w{3})(?:ing|ed|es|e|(?<!s)s)$")
+from symphony_fl.tools.evidence import list_words
+from symphony_fl.tools.tool import Signature
 
-
-def split_words(text: object) -> list[str]:
-    """Return the words and numbers of a text in lower case."""
-    return _WORD.findall(str(text).casefold())
+STEM_LETTERS = 4  # in which the inflections of a word agree
 
 
 def split_name(name: str) -> list[str]:
     """Return the words of an identifier in snake case or camel case."""
-    return split_words(re.sub(r"(?<=[a-z])(?=[A-Z])", " ", name))
+    return list_words(re.sub(r"(?<=[a-z])(?=[A-Z])", " ", name))
 
 
-def stem_word(word: str) -> str:
-    """Return a word without its inflection."""
-    return _SUFFIX.sub("", word)
+def spell_name(name: str) -> str:
+    """Return an identifier as plain words."""
+    return " ".join(split_name(name))
 
 
-_GROUPS = {stem_word(verb): group for group in VERBS for verb in group}
-VERB_CONCEPTS = frozenset(group[0] for group in VERBS)
+@lru_cache(maxsize=8192)
+def list_stems(*texts: str) -> frozenset[str]:
+    """Return the starts of the words in texts or identifiers."""
+    return frozenset(word[:STEM_LETTERS] for text in texts for word in split_name(text))
 
 
-def list_synonyms(word: str) -> tuple[str, ...]:
-    """Return the verbs of a word's group; none for any other word."""
-    return _GROUPS.get(stem_word(word), ())
+def describe_tools(tools: Iterable[Signature]) -> frozenset[str]:
+    """Return the stems of the tools' names, descriptions and parameters."""
+    return frozenset().union(
+        *(list_stems(tool["name"], tool["description"], *tool["parameters"]["properties"]) for tool in tools)
+    )
 
 
-def find_concepts(*texts: str) -> set[str]:
-    """Return the concepts of texts or identifiers."""
-    words = {word for text in texts for word in split_name(text)} - FILLERS
-    return {next(iter(list_synonyms(word)), stem_word(word)) for word in words}
+def rank_similar[T](own: frozenset[str], others: Mapping[T, frozenset[str]]) -> list[T]:
+    """Return the keys of `others`, starting with those that share the rarest stems with `own`."""
+    counts = Counter(chain(own, *others.values()))
+
+    def weigh(stems: frozenset[str]) -> float:
+        return math.fsum(math.log((len(others) + 2) / counts[stem]) for stem in stems)
+
+    return sorted(others, key=lambda key: -weigh(own & others[key]) / (weigh(own | others[key]) or 1))
 
 
-def find_direction(choice: object) -> set[str]:
-    """Return the concept of adding or removing that a choice or a name expresses, if any."""
-    return find_concepts(DIRECTIONS.get(str(choice).casefold(), str(choice))) & RELATIVE
+def list_similar(name: str, tools: Mapping[str, Signature]) -> list[str]:
+    """Return the other tools, the most similar first."""
+    stems = {key: describe_tools([tool]) for key, tool in tools.items()}
+    return rank_similar(stems.pop(name), stems)

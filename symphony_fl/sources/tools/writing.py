@@ -1,170 +1,254 @@
-"""The prompts with which a model writes requests and values. Their examples are model-written.
+"""The writer, a model that plays the user one short turn at a time, and thinks of values.
 
-A small model words most requests alike, or asks about the action instead. Given first words prevent both.
+A turn must pass `checks.py`. It must also be clearly likelier for its own cue than for a slightly different one: with
+a similar tool, another choice, or two values exchanged. That rejects "increase the quota" for a tool that sets it.
 """
 
 from __future__ import annotations
 
-import json
 import random
-import re
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import batched, combinations
+from typing import NamedTuple
+
+import numpy as np
+import torch
 
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.prompts.prompt import Prompt
-from symphony_fl.learning.prompts.targets import close_reasoning
-from symphony_fl.learning.prompts.task_form import Messages, TaskForm
+from symphony_fl.learning.rl.batches import encoded
 from symphony_fl.learning.rl.sampling import Rollout, generate
+from symphony_fl.learning.selfplay.chat_writer import ChatWriter
+from symphony_fl.learning.skills.base import After, Stop
 from symphony_fl.learning.step_hook import run_step_hook
-from symphony_fl.sources.tools.chains import Origins, Parameter
+from symphony_fl.sources.tools.chains import Parameter
 from symphony_fl.sources.tools.checks import find_fault
-from symphony_fl.sources.tools.drafts import MAX_ACTION_CHARACTERS, Draft, Drafter
-from symphony_fl.sources.tools.values import list_texts
-from symphony_fl.sources.tools.words import NUMBERS, VERB_CONCEPTS, find_concepts, split_name
-from symphony_fl.tools.formats import choose_tool_format
+from symphony_fl.sources.tools.cues import (
+    SEPARATOR,
+    USER,
+    Cue,
+    Fact,
+    Wording,
+    format_value_prompt,
+    spell_value,
+)
+from symphony_fl.sources.tools.moments import find_sample
+from symphony_fl.sources.tools.starter.examples import read_plain_examples
+from symphony_fl.sources.tools.values import list_free_texts
+from symphony_fl.sources.tools.words import list_similar, split_name
+from symphony_fl.tools.evidence import list_words
+from symphony_fl.tools.grounding import MOMENT
 from symphony_fl.tools.tool import Signature
 
-TEMPERATURE = 0.9
-REQUEST_TOKENS = 20  # besides the values
-UNTRAINED_PASSES = 5
-VALUE_TOKENS = 32
-VALUE_LISTS = 6  # per parameter
-MAX_VALUE_WORDS = 4
-_INSTRUCTION = (
-    "Write what a person would say to an assistant to ask for the action. Use every detail, and add none."
-)
-_EXAMPLES = (
-    ("Send money to a contact", "contact = Maria, euros = 40", "can you wire Maria 40 euros"),
-    ("Sort a table in falling order", "target = Invoices, order = falling", "invoices in falling order"),
-    ("Get the number of free seats", "place = Main Hall", "how many seats are left in the main hall"),
-    ("Create a poll", "days = 3, name = lunch", "please open a 3 day poll called lunch"),
-    ("Delay a meeting", "hours = 2, title = budget", "delay my budget meeting by 2 hours"),
-    ("Set the zoom of a page", "page = Cover, percent = 80", "cover zoom to 80%"),
-)
-_LEADS = ("please", "can you", "i want", "i would like", "i need")
-_QUESTIONS = ("what", "what's", "how", "tell me")
-_VALUE_EXAMPLES = (
-    "# Send money to a contact.\n"
-    'contact_examples = ["Maria", "Tom Becker", "dad", "Li Wei", "plumber", "Aisha", "landlord", "Sam"]\n\n'
-    "# Create a folder. The folder's name.\n"
-    'name_examples = ["holiday", "receipts", "school work", "drafts", "garden", "old photos", "taxes", "letters"]\n\n'
-)
+TEMPERATURE = 0.7
+VALUE_TEMPERATURE = 0.9
+TURN_TOKENS = 32  # besides the values
+VALUE_TOKENS = 28
+VALUE_LISTS = 2  # per parameter
+EXAMPLES = 8  # in the prompt of a model that was not trained as a writer
+SCORED_ROWS = 32
+RIVALS = 2  # tools or choices against which a turn is compared
+TOOL_LEAD = 1.5  # of a turn's log-probability over that for a similar tool
+VALUE_LEAD = 0.3  # and over that for other values, on which it depends less
+_INSTRUCTION = "Continue each text in the same way. Use every given value, and add none."
 
 
-def build_chat(draft: Draft) -> Messages:
-    """Return the few-shot chat that asks for a draft's request."""
-    details = ", ".join(f"{' '.join(split_name(name))} = {value}" for name, value, _ in draft.details)
-    messages = [{"role": "system", "content": _INSTRUCTION}]
-    for action, shown, request in (*_EXAMPLES, (draft.action, details or "none", "")):
-        messages.append({"role": "user", "content": f"Action: {action}.\nDetails: {shown}"})
-        messages.append({"role": "assistant", "content": request})
-    return messages[:-1]
+class Attempt(NamedTuple):
+    """A wording of a cue, with the reason for its rejection, if any."""
+
+    cue: Cue
+    wording: Wording
+    fault: str
 
 
-def count_request_tokens(drafts: Sequence[Draft]) -> int:
-    """Return a token limit that leaves room for the values of any draft."""
-    return REQUEST_TOKENS + max(
-        sum(2 + len(str(one.value)) // 3 for one in draft.details) for draft in drafts
-    )
+@dataclass(frozen=True)
+class Writer:
+    """Writes with `chat`, or else with `adapter` in `policy`. Without either, the base model writes.
 
-
-def write_requests(
-    policy: Policy, drafts: Sequence[Draft], group: int, temperature: float, rng: random.Random
-) -> tuple[list[str], Rollout]:
-    """Sample `group` requests for each draft. One that reaches the token limit is empty."""
-    base = policy.base
-    escape = choose_tool_format(base.transformers_tokenizer(), False).escape
-    prompts = []
-    starts = []
-    for draft in drafts:
-        start = escape(_choose_start(draft, rng))
-        prompt = TaskForm(chat=True).render_messages(base, build_chat(draft))
-        prompts += [replace(prompt, text=close_reasoning(prompt.text) + start, stop=("\n",))] * group
-        starts += [start] * group
-    limit = count_request_tokens(drafts)
-    rollout = _sample(policy, prompts, limit, temperature, rng.getrandbits(31))
-    requests = []
-    for start, ids in zip(starts, rollout.list_completion_ids(), strict=True):
-        # Some tokenizers drop the space before a text's first token, so both parts are decoded together.
-        start_ids = base.tokenizer([start], add_special_tokens=False)["input_ids"][0]
-        text = base.tokenizer.batch_decode([[*start_ids, *ids]], skip_special_tokens=True)[0]
-        requests.append(text.partition("\n")[0].strip() if len(ids) < limit else "")
-    return requests, rollout
-
-
-def write_untrained(
-    policy: Policy, drafter: Drafter, drafts: Sequence[Draft], rng: random.Random
-) -> list[str]:
-    """Return a request for each draft in the base model's words, or where those keep failing in a program's."""
-    texts: dict[int, str] = {}
-    for _ in range(UNTRAINED_PASSES):
-        if not (pending := [index for index in range(len(drafts)) if index not in texts]):
-            break
-        with policy.without_adapter():
-            written = write_requests(policy, [drafts[one] for one in pending], 1, TEMPERATURE, rng)[0]
-        for index, text in zip(pending, written, strict=True):
-            if not find_fault(text, drafts[index], drafter.signatures):
-                texts[index] = text
-    return [texts.get(index) or draft.format_plainly() for index, draft in enumerate(drafts)]
-
-
-def write_values(
-    policy: Policy, signatures: Mapping[str, Signature], known: Origins
-) -> dict[Parameter, list[str]]:
-    """Return the base model's values for each free text without known ones."""
-    prompts = {}
-    for tool, signature in signatures.items():
-        for name, schema in list_texts(tool, signature["parameters"]):
-            if not known.get((tool, name)):
-                notes = (signature["description"], str(schema.get("description", "")))
-                comment = " ".join(word for note in notes for word in note[:MAX_ACTION_CHARACTERS].split())
-                prompts[tool, name] = Prompt(
-                    f'{_VALUE_EXAMPLES}# {comment}\n{name}_examples = ["', ("]", "\n")
-                )
-    if not prompts:
-        return {}
-    rows = [parameter for parameter in prompts for _ in range(VALUE_LISTS)]
-    with policy.without_adapter():
-        texts = _sample(policy, [prompts[one] for one in rows], VALUE_TOKENS, TEMPERATURE, 0).texts
-    # A value in the tools' own words could be taken for a part of the action.
-    reserved = VERB_CONCEPTS | find_concepts(json.dumps(signatures, default=str), *NUMBERS)
-    values: dict[str, list[str]] = defaultdict(list)  # by name, so that a value does not give its tool away
-    for (_, name), text in zip(rows, texts, strict=True):
-        for value in re.findall(r'"([^\W\d][\w .@/:-]+\w)"', f'"{text}'):
-            concepts = find_concepts(value)
-            is_reserved = any(word.startswith(tuple(concepts)) for word in reserved)
-            if concepts and not is_reserved and len(value.split()) <= MAX_VALUE_WORDS:
-                values[name].append(value)
-    return {(tool, name): values[name] for tool, name in prompts}
-
-
-def _choose_start(draft: Draft, rng: random.Random) -> str:
-    """Return a request's first words: none, a phrase, the action's verb, or a required value.
-
-    An optional value is not the object of the action, so a request that starts with it is mostly garbled.
+    `trained` is that adapter after GRPO, if any.
     """
-    verb = draft.action.partition(" ")[0].lower()
-    starts = ["", rng.choice(_LEADS), verb, verb]
-    required = [one for one in draft.details if one.name in draft.required]
-    if values := [one.value for one in required if not isinstance(one.value, bool)]:
-        starts.append(str(rng.choice(values)).lower())
-    if texts := [one.value for one in required if isinstance(one.value, str) and not one.choices]:
-        starts.append(texts[0].lower())
-    if draft.only_reads:
-        starts += rng.sample(_QUESTIONS, 2)
-    return rng.choice(starts)
+
+    policy: Policy
+    adapter: np.ndarray | None
+    chat: ChatWriter | None = None
+    trained: np.ndarray | None = None
+
+    def write_values(self, tools: Iterable[Signature], rng: random.Random) -> dict[Parameter, list[str]]:
+        """Return values for the tools' free texts. Those of one name share them, so that none gives its tool away."""
+        prompts = {
+            (tool["name"], name): format_value_prompt(tool, name, str(schema.get("description", "")))
+            for tool in tools
+            for name, schema in list_free_texts(tool["name"], tool["parameters"])
+            if not find_sample(schema)
+        }
+        rows = list(prompts) * VALUE_LISTS
+        texts = self._complete([(prompts[one], "\n") for one in rows], VALUE_TOKENS, VALUE_TEMPERATURE, rng)
+        values: dict[str, dict[str, None]] = defaultdict(dict)
+        for (_, name), (text, has_ended) in zip(rows, texts, strict=True):
+            for value in map(str.strip, text.split(SEPARATOR.strip())[: None if has_ended else -1]):
+                if value.isprintable() and list_words(value) not in ([], split_name(name)):
+                    values[name][value] = None
+        return {(tool, name): list(values[name]) for tool, name in prompts}
+
+    def write_turns(
+        self,
+        cues: Sequence[Cue],
+        tools: Mapping[str, Signature],
+        list_texts: Callable[[str], Sequence[str]],
+        rng: random.Random,
+    ) -> list[Attempt]:
+        """Return an attempt at each cue. `list_texts` returns the known values of each of the `tools`."""
+        prompts = [(cue.format_prompt(), _choose_stop(cue)) for cue in cues]
+        attempts = []
+        written = self._complete(prompts, count_turn_tokens(cues), TEMPERATURE, rng)
+        for cue, (text, has_ended) in zip(cues, written, strict=True):
+            attempts.append(check_wording(cue, text if has_ended else "", list_texts(cue.tool["name"])))
+        return attempts if self.chat else self.reject_unclear(attempts, tools)
+
+    def sample(
+        self, prompts: Sequence[tuple[str, Stop]], limit: int, temperature: float, seed: int
+    ) -> Rollout:
+        """Return the local model's completion of each prompt, up to its stop."""
+        run_step_hook()
+        base = self.policy.base
+        with self.policy.holding(self.get_vector()):
+            return generate(
+                self.policy.forward(train=False),
+                base.tokenizer,
+                [Prompt(self._add_examples(text), (stop,)) for text, stop in prompts],
+                max_new_tokens=limit,
+                temperature=temperature,
+                seed=seed,
+                end_ids=base.end_ids,
+            )
+
+    def reject_unclear(self, attempts: Sequence[Attempt], tools: Mapping[str, Signature]) -> list[Attempt]:
+        """Return the attempts, with a fault for each that suits another cue nearly as well."""
+        rivals = [[] if one.fault else list(_list_rivals(one, tools)) for one in attempts]
+        pairs = [
+            (cue, one.wording)
+            for one, others in zip(attempts, rivals, strict=True)
+            if others
+            for cue in (one.cue, *(cue for cue, _ in others))
+        ]
+        scores = iter(self._score(pairs))
+        checked = []
+        for attempt, others in zip(attempts, rivals, strict=True):
+            own = next(scores) if others else 0.0
+            is_clear = all([own - next(scores) >= lead for _, lead in others])
+            checked.append(attempt if is_clear else attempt._replace(fault="ambiguous"))
+        return checked
+
+    def _score(self, pairs: Sequence[tuple[Cue, Wording]]) -> list[float]:
+        """Return the log-probability of each wording for its cue."""
+        base = self.policy.base
+        scores: list[float] = []
+        with torch.no_grad(), self.policy.holding(self.get_vector()):
+            forward = self.policy.forward(train=False)
+            for some in batched(pairs, SCORED_ROWS, strict=False):
+                texts = [
+                    (Prompt(self._add_examples(cue.format_prompt()), ("\n",)), wording.format_completion())
+                    for cue, wording in some
+                ]
+                for part in encoded(base.tokenizer, texts, base.device).split(forward, "score"):
+                    scores += part.logprobs(forward, packs_short=True).sum(dim=1).tolist()
+        return scores
+
+    def _complete(
+        self, prompts: Sequence[tuple[str, Stop]], limit: int, temperature: float, rng: random.Random
+    ) -> list[tuple[str, bool]]:
+        """Return each prompt's completion, and whether it has ended within `limit` tokens."""
+        if not prompts:
+            return []
+        if self.chat:
+            chats = [_build_chat(text) for text, _ in prompts]
+            return [(text, True) for text in self.chat.reply(chats, 2 * limit, rng.getrandbits(31))]
+        rollout = self.sample(prompts, limit, temperature, rng.getrandbits(31))
+        return [
+            (text, len(ids) < limit)
+            for text, ids in zip(rollout.texts, rollout.list_completion_ids(), strict=True)
+        ]
+
+    def get_vector(self) -> np.ndarray:
+        """Return the adapter with which the local model writes."""
+        if self.trained is not None:
+            return self.trained
+        return np.zeros_like(self.policy.get()) if self.adapter is None else self.adapter
+
+    def _add_examples(self, prompt: str) -> str:
+        examples = _choose_examples() if self.adapter is None else ()
+        return "".join(f"{start}{completion}\n\n" for start, completion in examples) + prompt
 
 
-def _sample(policy: Policy, prompts: Sequence[Prompt], limit: int, temperature: float, seed: int) -> Rollout:
-    run_step_hook()
-    return generate(
-        policy.forward(train=False),
-        policy.base.tokenizer,
-        prompts,
-        max_new_tokens=limit,
-        temperature=temperature,
-        seed=seed,
-        end_ids=policy.base.end_ids,
+def count_turn_tokens(cues: Sequence[Cue]) -> int:
+    """Return a token limit that leaves room for the values of any cue."""
+    return TURN_TOKENS + max((sum(len(one.words) // 3 for one in cue.facts) for cue in cues), default=0)
+
+
+def check_wording(cue: Cue, completion: str, others: Sequence[str]) -> Attempt:
+    """Return the attempt that a completion of a cue's prompt makes. `others` are possible texts of its tool."""
+    question, _, text = completion.rpartition(USER.strip())
+    wording = Wording(text.strip(), question.strip() if cue.is_answer else "")
+    return Attempt(cue, wording, find_fault(wording, cue, others))
+
+
+def _choose_stop(cue: Cue) -> Stop:
+    return After(USER.strip(), "\n") if cue.is_answer else "\n"
+
+
+def _list_rivals(attempt: Attempt, tools: Mapping[str, Signature]) -> list[tuple[Cue, float]]:
+    """Return the cues that no program can tell from an attempt's own by its wording, each with the required lead."""
+    cue = attempt.cue
+    similar = (
+        [] if cue.is_answer else [tools[name] for name in list_similar(cue.tool["name"], tools)[:RIVALS]]
     )
+    names = {one.name for one in cue.facts if not one.choices}  # another tool without them is no rival
+    rivals = [
+        (replace(cue, tool=one), TOOL_LEAD)
+        for one in similar
+        if names <= one["parameters"]["properties"].keys()
+    ]
+    return rivals + [(one, VALUE_LEAD) for one in _vary_values(cue, attempt.wording.text)]
+
+
+def _vary_values(cue: Cue, text: str) -> Iterator[Cue]:
+    """Yield the cue without each choice that the text lacks, with others in its place, and with two values swapped."""
+
+    def reword(words: Mapping[Fact, str]) -> Cue:
+        return replace(cue, facts=[one._replace(words=words.get(one, one.words)) for one in cue.facts])
+
+    for fact in cue.facts:
+        if fact.choices and not set(list_words(text)).issuperset(split_name(fact.words)):
+            others = [spell_value(one) for one in fact.choices if one != fact.value]
+            yield from (reword({fact: one}) for one in others[:RIVALS])
+            yield replace(
+                cue, facts=[one for one in cue.facts if one is not fact], missing=[*cue.missing, fact.name]
+            )
+    for one, other in combinations([fact for fact in cue.facts if not fact.choices], 2):
+        if (
+            one.name != other.name
+            and one.value != other.value
+            and _classify(one.value) == _classify(other.value)
+        ):
+            yield reword({one: other.words, other: one.words})
+            break
+
+
+def _classify(value: object) -> object:
+    """Return what two values must share to be taken for each other."""
+    return type(value), len(str(value)) if MOMENT.fullmatch(str(value)) else 0
+
+
+def _choose_examples() -> list[tuple[str, str]]:
+    examples = read_plain_examples()
+    return examples[:: -len(examples) // EXAMPLES]
+
+
+def _build_chat(prompt: str) -> list[dict[str, str]]:
+    messages = [{"role": "system", "content": _INSTRUCTION}]
+    for start, completion in _choose_examples():
+        messages.append({"role": "user", "content": start})
+        messages.append({"role": "assistant", "content": " ".join(completion.split())})
+    return [*messages, {"role": "user", "content": prompt}]

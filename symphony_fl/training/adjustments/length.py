@@ -76,7 +76,7 @@ def _choose_length(facts: Facts, draft: Draft, durations: Durations) -> RunLengt
 def _find_fixed_rounds(facts: Facts, draft: Draft) -> int | None:
     """Return the default rounds of a run whose data does not decide them; None for other runs."""
     default: int = draft.values["rounds"]
-    if facts.epochs:
+    if facts.epochs or (facts.minutes and facts.source.is_generated and not facts.on_devices):
         return None
     if facts.source.rounds or draft.recipe.privacy.epsilon:  # a private run fills the time with its batch
         return default

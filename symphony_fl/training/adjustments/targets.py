@@ -19,7 +19,7 @@ SAMPLING_OPTIONS = (
 ).split()
 MIN_LAYERS = 8
 FULL_RATE_ROWS = 128  # of all agents in a step, from which whitened steps take the preset's rate
-_SELECTORS = ("memory", "curriculum", "reward")
+SELECTORS = ("memory", "curriculum", "reward")
 
 
 def drop_sampling(facts: Facts, draft: Draft) -> Iterator[Choice]:
@@ -29,10 +29,10 @@ def drop_sampling(facts: Facts, draft: Draft) -> Iterator[Choice]:
     if not (uses_own_loop(recipe) and targets) or recipe.privacy.epsilon:
         return
     choices = select_parts("text", "unsampled")
-    choices += [Choice(section, REMOVED, "It needs the rewards of samples.") for section in _SELECTORS]
+    choices += [Choice(section, REMOVED, "It needs the rewards of samples.") for section in SELECTORS]
     unsampled = draft.apply(choices)
     options = [f"learner.{name}" for name in (*SAMPLING_OPTIONS, "kl", "supervise")]
-    changed = [key for key in (*options, *_SELECTORS) if unsampled.departs(key)]
+    changed = [key for key in (*options, *SELECTORS) if unsampled.departs(key)]
     if not recipe.learner.prompts:
         if changed:
             raise LocalRecipeError(f"{changed[0]}: has no effect with learner.prompts=0; remove one of them")

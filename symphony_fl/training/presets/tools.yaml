@@ -61,25 +61,25 @@ requests:
   values:
     selfplay.name: requests
     learner.steps: 2
-    learner.supervised: 24
+    learner.supervised: 16
     learner.learning_rate: 0.0018
-    learner.warmup: 3
-    learner.temperature: 0.9
-  reason: Each pass reads the tools' schemas, so steps are large. Longer ones upset the decision to call at all.
+    learner.warmup: 2
+  reason: Each pass reads the tools' schemas, so steps are large.
 
-interpolation:
-  when: Tools without rows
+unsampled:
+  when: Tools without rows, unless you change an option of GRPO or of the reward
   values:
-    learner.interpolation: 0.8
-  reason: The whole change fits the model's own wording, and transfers less to people's.
+    learner.prompts: 0
+  reason: The sampled call is a complete target, to which sampling adds nothing measurable.
 
 solver:
   when: Tools without rows, with sampling
   values:
     learner.prompts: 4
     learner.samples: 4
+    learner.temperature: 0.9
     learner.normalization: token
-  reason: A group costs several targets. Its request is a target too, so a call that is never sampled is learned.
+  reason: A group costs several targets. Its dialogue is a target too, so a call that is never sampled is learned.
 
 balance:
   when: Tools without rows, with sampling and targets
@@ -96,5 +96,5 @@ weak_tools:
 held_out:
   when: Tools without rows or test rows
   values:
-    tasks.held_out: 80
-  reason: The model has to write these requests first.
+    tasks.held_out: 48
+  reason: The writer has to word these dialogues first.

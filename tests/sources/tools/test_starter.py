@@ -10,15 +10,16 @@ from episodes import plan_episodes, write_vault
 from in_this_process import play
 from tool_runs import TOOLS
 
+from symphony_fl.build.components import build_row_skill
 from symphony_fl.build.learners import recipe_policy, recipe_start
 from symphony_fl.build.sources import find_starter
+from symphony_fl.config.learning import RequestsOptions
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.launch.prebuild import download_models
 from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.skills import SKILLS
 from symphony_fl.serving.finished_run import FinishedRun
-from symphony_fl.sources.tools.starter import adapter, location
-from symphony_fl.sources.tools.starter.teacher import Teacher
+from symphony_fl.sources.tools.starter import adapter, location, teacher
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 SMALL = ("tasks.held_out=3", "learner.prompts=2", "learner.samples=2", "learner.supervised=3")
@@ -43,7 +44,7 @@ def plan(model, tools, *overrides):
     )
 
 
-def test_a_run_without_rounds_starts_from_the_starter_by_default(model, tools):
+def test_a_run_starts_from_the_starter_by_default(model, tools):
     lines = []
     recipe = plan_training(
         TrainRequest([], model, rows={"tools": tools}, overrides=["rounds=0"]), lines.append
@@ -52,7 +53,7 @@ def test_a_run_without_rounds_starts_from_the_starter_by_default(model, tools):
     assert (recipe.agents, rows.warm_start_tools, rows.warm_start, rows.checks) == (1, "starter", 72, True)
     assert "trained once for this model" in "".join(lines)
     trained = plan_training(TrainRequest([], model, rows={"tools": tools}), lines.append)
-    assert find_starter(trained) is None and not trained.tasks.rows[0].checks
+    assert trained.tasks.rows == recipe.tasks.rows
 
 
 def test_a_model_trains_its_starter_once_for_all_tools_and_seeds(model, tools, tmp_path, monkeypatch):
@@ -60,7 +61,7 @@ def test_a_model_trains_its_starter_once_for_all_tools_and_seeds(model, tools, t
     lines = []
     download_models(recipe, lines.append)
     assert "starter: step 4 of 4" in lines and not find_starter(recipe).is_missing()
-    monkeypatch.delattr(Teacher, "teach")
+    monkeypatch.delattr(teacher, "train_adapter")
     policy = recipe_policy(recipe)
     start, _ = recipe_start(recipe, policy)
     assert np.abs(start - policy.initial(0)).max() > 1e-4
@@ -76,7 +77,7 @@ def test_a_shipped_starter_fits_a_larger_adapter(model, tools, monkeypatch):
     ids = torch.arange(5, 15)[None]
     trained = policy.model(ids).logits
     values = json.loads(adapter.pack_starter(policy, model, 4, 1))
-    monkeypatch.setattr(adapter, "_read_shipped", lambda: {model: values})
+    monkeypatch.setattr(adapter, "_read_shipped", lambda role: {model: values})
     larger = plan(model, tools, "adapter.rank=12", "adapter.alpha=6")
     assert (
         not find_starter(larger).is_missing()
@@ -89,10 +90,25 @@ def test_a_shipped_starter_fits_a_larger_adapter(model, tools, monkeypatch):
     assert (policy.model(ids).logits - trained).norm() < 0.05 * change
 
 
-def test_granites_starter_is_the_released_one():
-    (values,) = adapter._read_shipped().values()
-    assert values["model"] == "ibm-granite/granite-4.0-350m" and len(values["revision"]) == 40
-    assert adapter.count_steps(values["model"]) == 3 * adapter.STEPS
+def test_granites_starter_and_writer_are_those_of_the_defaults():
+    (starter,), (writer,) = (
+        adapter._read_shipped(role).values() for role in (location.STARTER, location.WRITER)
+    )
+    assert starter["model"] == "ibm-granite/granite-4.0-350m" and len(starter["revision"]) == 40
+    assert adapter.count_steps(starter["model"]) == 3 * adapter.STEPS
+    assert (writer["revision"], writer["steps"]) == (starter["revision"], RequestsOptions().bootstrap)
+
+
+def test_a_model_trains_its_writer_once_and_keeps_its_adapter(model, tools, monkeypatch):
+    recipe = plan(model, tools, "selfplay.bootstrap=4")
+    skill = build_row_skill(recipe, recipe.tasks.rows[0])
+    policy = recipe_policy(recipe)
+    before = policy.get()
+    writer = skill.load_writer(policy).adapter
+    np.testing.assert_array_equal(policy.get(), before)
+    assert np.abs(writer - policy.initial(0)).max() > 1e-4
+    monkeypatch.delattr(teacher, "train_adapter")
+    np.testing.assert_array_equal(skill.load_writer(policy).adapter, writer)
 
 
 def test_a_run_without_rounds_is_usable_and_can_go_on(model, tools, tmp_path):

@@ -84,6 +84,8 @@ def plan_episodes(model, data, *overrides, report=lambda line: None, agents=1, *
         "tasks.rows.warm_start=0",
         "rounds=1",
     ]
+    if not (data or rows.get("env")):  # tools alone
+        limits += ["selfplay.bootstrap=0"]
     keys = {item.partition("=")[0] for item in overrides}
     overrides = [*(item for item in limits if item.partition("=")[0] not in keys), *overrides]
     return plan_training(TrainRequest(data, model, agents, rows=rows, overrides=overrides), report)

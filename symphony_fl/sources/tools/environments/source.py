@@ -24,7 +24,8 @@ from symphony_fl.sources.tools.environments.limits import THINKING_TOKENS, choos
 from symphony_fl.sources.tools.environments.logs import DEMONSTRATION, ORIGINAL
 from symphony_fl.sources.tools.environments.skill import DECLARE, EnvironmentSkill, list_kinds
 from symphony_fl.sources.tools.environments.tasks import IDENTITY, MAX_KINDS
-from symphony_fl.sources.tools.starter.adapter import STARTER, StarterAdapter
+from symphony_fl.sources.tools.starter.adapter import StarterAdapter
+from symphony_fl.sources.tools.starter.location import STARTER
 from symphony_fl.tools.episode import Limits, Transcript, start_episodes
 from symphony_fl.tools.permissions import Access
 from symphony_fl.tools.toolkit import Toolkit
@@ -263,7 +264,8 @@ class Environments(Source):
         )
 
     def find_starter(self, recipe: Recipe) -> StarterAdapter | None:
-        return StarterAdapter(recipe) if recipe.tasks.rows[0].warm_start_tools == STARTER else None
+        rows = recipe.tasks.rows[0]
+        return StarterAdapter(recipe, rows.warm_start) if rows.warm_start_tools == STARTER else None
 
     def build_warm_start(self, recipe: Recipe) -> Teacher | None:
         from symphony_fl.sources.tools.environments.warm_start import RATE, WarmStart

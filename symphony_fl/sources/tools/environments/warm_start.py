@@ -21,6 +21,7 @@ from symphony_fl.learning.prompts.task_form import TaskForm
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.demonstrations import compute_episode_losses
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
+from symphony_fl.tools.episode import Target
 from symphony_fl.tools.formats import Signature, Turn, choose_tool_format
 from symphony_fl.tools.short_calls import Call
 
@@ -73,7 +74,7 @@ class WarmStart:
         """Train the adapter in place on the made-up turns, at a rate that decays linearly."""
         for step, batch in enumerate(self._build_batches(gradient.policy.base, gradient.settings.form)):
             gradient.optimizer.rate = self.rate * min((step + 1) / 2, 1 - step / self.steps)
-            gradient.step(compute_episode_losses(gradient, batch), Meter())
+            gradient.step(compute_episode_losses(gradient, [Target(*row) for row in batch]), Meter())
             logger.info("warm start: step %d of %d", step + 1, self.steps)
 
     def _build_batches(

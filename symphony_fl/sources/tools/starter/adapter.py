@@ -1,7 +1,7 @@
-"""A model's starter as a file. Granite's ships with the package; any other is trained once, and cached.
+"""A model's starter or writer as a file. Granite's ship with the package; any other's are trained once, and cached.
 
 The file is JSON with the settings and the factors, which have 8 bits and one scale each. A stored run
-loads its start again when it resumes, so a released file must never change.
+loads its start again when it resumes, so a released starter must never change.
 """
 
 from __future__ import annotations
@@ -22,13 +22,12 @@ from symphony_fl.build.sources import Report
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.model_cache import build_once, models_folder
 from symphony_fl.learning.model.model_check import ModelError
-from symphony_fl.sources.tools.starter.location import find_data
+from symphony_fl.sources.tools.starter.location import STARTER, find_data
 
 if TYPE_CHECKING:
     from symphony_fl.learning.model.adapters import Policy
     from symphony_fl.training.duration import Costs
 
-STARTER = "starter"  # the value of `tasks.rows.warm_start_tools`
 STEPS = 72  # of a model without a shipped starter: one on each toolset
 RATE = 8e-4  # of a small model
 ROWS_PER_STEP = 22
@@ -37,24 +36,21 @@ _FILE = "starter.json"
 
 def count_steps(model: str) -> int:
     """Return the default number of steps of a model's starter."""
-    return int(shipped["steps"]) if (shipped := _read_shipped().get(model)) else STEPS
+    return int(shipped["steps"]) if (shipped := _read_shipped(STARTER).get(model)) else STEPS
 
 
 @dataclass(frozen=True)
 class StarterAdapter:
-    """The starter of a recipe's model and adapter."""
+    """The adapter in a `role` for a recipe's model and adapter, from a number of supervised `steps`."""
 
     recipe: Recipe
-
-    @property
-    def steps(self) -> int:
-        """The number of its supervised steps."""
-        return self.recipe.tasks.rows[0].warm_start
+    steps: int
+    role: str = STARTER
 
     def describe(self) -> str:
         """Return the plan's line."""
         origin = "trained once for this model" if self.is_missing() else "ready"
-        return f"the starter, from {self.steps} steps on dialogues with other tools; {origin}"
+        return f"the {self.role}, from {self.steps} steps on dialogues with other tools; {origin}"
 
     def is_missing(self) -> bool:
         """Return whether `load` has to train it."""
@@ -72,7 +68,7 @@ class StarterAdapter:
         if values is None or (base.digest.hex() != values["digest"] and base.revision != values["revision"]):
 
             def build(folder: Path) -> None:
-                report(f"training the starter of {base.name}, once; it is cached in {folder.parent}")
+                report(f"training the {self.role} of {base.name}, once; it is cached in {folder.parent}")
                 (folder / _FILE).write_text(self.train(policy, report), encoding="ascii")
 
             name = f"{self._name}-{base.digest.hex()[:12]}-{policy.layout.digest.hex()[:12]}"
@@ -81,19 +77,18 @@ class StarterAdapter:
 
     def train(self, policy: Policy, report: Report) -> str:
         """Train the policy's adapter, and return the text of its file."""
-        from symphony_fl.sources.tools.starter.teacher import Teacher
+        from symphony_fl.sources.tools.starter.teacher import train_adapter
         from symphony_fl.training.scaling import choose_scale
 
-        Teacher(self.steps, RATE * choose_scale(self.recipe, by_weights=False).rate_factor).teach(
-            policy, report
-        )
+        rate = RATE * choose_scale(self.recipe, by_weights=False).rate_factor
+        train_adapter(policy, self.role, self.steps, rate, report)
         return pack_starter(policy, self.recipe.model.name, self.steps, self.recipe.adapter.layers)
 
     @cached_property
     def _shipped(self) -> dict[str, Any] | None:
         """The shipped starter of the model, if the recipe's adapter can hold it."""
         adapter = self.recipe.adapter
-        values = _read_shipped().get(self.recipe.model.name)
+        values = _read_shipped(self.role).get(self.recipe.model.name)
         if values is None or values["steps"] != self.steps or adapter.targets != ["all-linear"]:
             return None
         has_rank = min([adapter.rank, *adapter.ranks]) >= values["rank"]
@@ -112,7 +107,7 @@ class StarterAdapter:
             adapter.layers,
             adapter.targets,
         ]
-        return f"starter-{hashlib.sha256(json.dumps(settings).encode()).hexdigest()[:12]}"
+        return f"{self.role}-{hashlib.sha256(json.dumps(settings).encode()).hexdigest()[:12]}"
 
 
 def pack_starter(policy: Policy, model: str, steps: int, layers: int) -> str:
@@ -160,10 +155,10 @@ def _get_rank(policy: Policy) -> int:
 
 
 @cache
-def _read_shipped() -> dict[str, dict[str, Any]]:
-    """Return the shipped files by their model's name."""
+def _read_shipped(role: str) -> dict[str, dict[str, Any]]:
+    """Return a role's shipped files by their model's name."""
     return {
         values["model"]: values
-        for file in find_data("shipped").glob("*.json")
+        for file in find_data("shipped").glob(f"{role}-*.json")
         for values in [json.loads(file.read_bytes())]
     }

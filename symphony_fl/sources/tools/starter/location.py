@@ -1,4 +1,4 @@
-"""The folders of the starter's data, which would take a Flower app bundle over its limit of 10 MB."""
+"""The adapters' names, and the folders of their data, which would exceed a Flower app bundle's limit of 10 MB."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ from pathlib import Path
 
 from symphony_fl.learning.model.model_check import ModelError
 
+STARTER = "starter"  # the value of `tasks.rows.warm_start_tools`
+WRITER = "writer"  # the adapter that plays the user
 _PACKAGE = Path("symphony_fl", "sources", "tools", "starter")
 
 
@@ -16,6 +18,5 @@ def find_data(name: str) -> Path:
         if (folder / name).is_dir():
             return folder / name
     raise ModelError(
-        "the starter needs the package symphony-fl on this machine, in the server's release; "
-        "install it, or set tasks.rows.warm_start=0"
+        "tools without rows need the package symphony-fl on this machine, in the server's release; install it"
     )

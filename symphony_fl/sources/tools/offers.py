@@ -1,0 +1,43 @@
+"""The tools in a training prompt. Reading a whole list would take most of a step, so a step offers only a few.
+
+Each epoch divides the tools anew. Similar ones stay together, since the model must learn to tell those apart.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterator, Mapping
+from itertools import chain, count, islice
+
+from symphony_fl.sources.tools.words import list_similar
+from symphony_fl.tools.tool import Signature
+
+OFFERED = 6  # tools, besides those that their chains need
+MAX_UNDIVIDED = 8
+NEIGHBOURS = 3  # of a tool, among which its partners are drawn
+
+
+def list_offers(
+    tools: Mapping[str, Signature], add_needed: Callable[[set[str]], set[str]], steps: range, seed: str
+) -> list[list[str]]:
+    """Return the tools that each of a run's `steps` offers, in random order."""
+    epochs = (_divide_tools(tools, add_needed, random.Random(f"{seed} {epoch}")) for epoch in count())
+    return list(islice(chain.from_iterable(epochs), steps.start, steps.stop))
+
+
+def _divide_tools(
+    tools: Mapping[str, Signature], add_needed: Callable[[set[str]], set[str]], rng: random.Random
+) -> Iterator[list[str]]:
+    size = len(tools) if len(tools) <= MAX_UNDIVIDED else OFFERED
+    waiting = rng.sample(list(tools), len(tools))
+    while waiting:
+        offer: set[str] = set()
+        for name in [*waiting, *rng.sample(list(tools), size)]:
+            if len(offer) >= size:
+                break
+            if name not in offer:
+                neighbours = list_similar(name, tools)[: rng.randint(1, NEIGHBOURS)]
+                partners = [one for one in neighbours if one in waiting and one not in offer]
+                offer = add_needed(offer | {name, *partners[: size - len(offer) - 1]})
+        waiting = [name for name in waiting if name not in offer]
+        yield rng.sample(sorted(offer), len(offer))
