@@ -50,8 +50,8 @@ VALUE_LISTS = 2  # per parameter
 EXAMPLES = 8  # in the prompt of a model that was not trained as a writer
 SCORED_ROWS = 32
 RIVALS = 2  # tools or choices against which a turn is compared
-TOOL_LEAD = 1.5  # of a turn's log-probability over that for a similar tool
-VALUE_LEAD = 0.3  # and over that for other values, on which it depends less
+LEAD = 1.5  # of a turn's log-probability over that for a similar tool or another choice
+ORDER_LEAD = 0.3  # and over that for two values exchanged, on which it depends less
 _INSTRUCTION = "Continue each text in the same way. Use every given value, and add none."
 
 
@@ -198,41 +198,32 @@ def _choose_stop(cue: Cue) -> Stop:
     return After(USER.strip(), "\n") if cue.is_answer else "\n"
 
 
-def _list_rivals(attempt: Attempt, tools: Mapping[str, Signature]) -> list[tuple[Cue, float]]:
-    """Return the cues that no program can tell from an attempt's own by its wording, each with the required lead."""
+def _list_rivals(attempt: Attempt, tools: Mapping[str, Signature]) -> Iterator[tuple[Cue, float]]:
+    """Yield the cues that no program can tell from an attempt's own by its wording, each with the required lead."""
     cue = attempt.cue
-    similar = (
-        [] if cue.is_answer else [tools[name] for name in list_similar(cue.tool["name"], tools)[:RIVALS]]
-    )
-    names = {one.name for one in cue.facts if not one.choices}  # another tool without them is no rival
-    rivals = [
-        (replace(cue, tool=one), TOOL_LEAD)
-        for one in similar
-        if names <= one["parameters"]["properties"].keys()
-    ]
-    return rivals + [(one, VALUE_LEAD) for one in _vary_values(cue, attempt.wording.text)]
-
-
-def _vary_values(cue: Cue, text: str) -> Iterator[Cue]:
-    """Yield the cue without each choice that the text lacks, with others in its place, and with two values swapped."""
+    free = [fact for fact in cue.facts if not fact.choices]
 
     def reword(words: Mapping[Fact, str]) -> Cue:
         return replace(cue, facts=[one._replace(words=words.get(one, one.words)) for one in cue.facts])
 
-    for fact in cue.facts:
-        if fact.choices and not set(list_words(text)).issuperset(split_name(fact.words)):
-            others = [spell_value(one) for one in fact.choices if one != fact.value]
-            yield from (reword({fact: one}) for one in others[:RIVALS])
-            yield replace(
-                cue, facts=[one for one in cue.facts if one is not fact], missing=[*cue.missing, fact.name]
+    for name in [] if cue.is_answer else list_similar(cue.tool["name"], tools)[:RIVALS]:
+        names = tools[name]["parameters"]["properties"]
+        if all(fact.name in names for fact in free):
+            yield (
+                replace(cue, tool=tools[name], facts=[fact for fact in cue.facts if fact.name in names]),
+                LEAD,
             )
-    for one, other in combinations([fact for fact in cue.facts if not fact.choices], 2):
+    for fact in cue.facts:
+        if fact.choices and not set(list_words(attempt.wording.text)).issuperset(split_name(fact.words)):
+            others = [spell_value(one) for one in fact.choices if one != fact.value]
+            yield from ((reword({fact: one}), LEAD) for one in others[:RIVALS])
+    for one, other in combinations(free, 2):
         if (
             one.name != other.name
             and one.value != other.value
             and _classify(one.value) == _classify(other.value)
         ):
-            yield reword({one: other.words, other: one.words})
+            yield reword({one: other.words, other: one.words}), ORDER_LEAD
             break
 
 
