@@ -111,14 +111,13 @@ def build_validator(name: str, schema: Mapping[str, Any]) -> Callable[[Arguments
 
     An optional argument that cannot be null is left out if it is. Unknown ones need `additionalProperties`.
     """
-    from jsonschema.exceptions import SchemaError, best_match
-    from jsonschema.validators import validator_for
+    import jsonschema  # importing a submodule first can deadlock with Ray's import on another thread
     from referencing import Registry
 
-    kind = validator_for(schema)
+    kind = jsonschema.validators.validator_for(schema)
     try:
         kind.check_schema(dict(schema))
-    except SchemaError as error:
+    except jsonschema.SchemaError as error:
         raise ToolkitError(f"tool {name!r}: is not a valid JSON Schema: {error.message:.200}") from None
     is_closed = "properties" in schema and not schema.keys() & {"allOf", "anyOf", "oneOf", "$ref"}
     validator = kind({"additionalProperties": not is_closed, **schema}, registry=Registry())
@@ -126,7 +125,7 @@ def build_validator(name: str, schema: Mapping[str, Any]) -> Callable[[Arguments
     def validate(arguments: Arguments) -> Arguments:
         invalid = {error.path[0] for error in validator.iter_errors(arguments) if error.path}
         given = {key: value for key, value in arguments.items() if value is not None or key not in invalid}
-        if error := best_match(validator.iter_errors(given)):
+        if error := jsonschema.exceptions.best_match(validator.iter_errors(given)):
             raise ValueError(describe_problem(error.absolute_path, error.message))
         return given
 
