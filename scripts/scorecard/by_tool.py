@@ -18,8 +18,8 @@ WEAKEST = 3
 HEADER = """
 ## Tools without tasks
 
-Four agents of granite-4.0-350m each hold half of the tools, and the test offers all. Scores are means over tools, and
-the start is the untrained model with the same prompt. Intervals resample the distinct calls of each tool.
+One learner trains granite-4.0-350m from the starter, with checked calls. As members, four agents each hold a quarter of
+the tools, and the test offers all. Scores are means over tools. Intervals resample the distinct calls of each tool.
 
 | Job | Before | After | Difference | Three weakest tools | Unrelated requests with a call | Seed: minutes | MB | Commit |
 |---|---|---|---|---|---|---|---|---|

@@ -72,6 +72,7 @@ def prepare_apps(data: Path, work: Path) -> dict[str, Any]:
             "args": ["-m", "scripts.assistant_server", app, str(catalogue)],
             "cwd": str(ROOT),
             "tools": [search, action, "join_waitlist"] if app == "cinema" else [search, action],
+            "read_only": [f"list_{app}"],
             "disposable": True,
         }
         rows += [{"request": row["prompt"], "calls": _list_calls(app, row)} for row in test]

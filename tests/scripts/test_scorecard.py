@@ -174,7 +174,7 @@ def test_a_control_is_compared_with_the_defaults():
 @pytest.mark.parametrize(("autocast", "added"), [(False, ["model.autocast=false"]), (True, [])])
 def test_a_control_keeps_the_rounds_and_precision_of_the_defaults(autocast, added):
     run = {"job": "home", "arm": DEFAULTS, "rounds": 7, "autocast": autocast, "settings": {}}
-    expected = [*JOBS["home"].options, "rounds=7", "strategy=isolated", *added]
+    expected = [*JOBS["home"].options, "rounds=7", "agents=4", "strategy=isolated", *added]
     assert list_overrides("home", "isolated", [run]) == expected
 
 
@@ -330,7 +330,7 @@ def test_tools_count_equally_and_unrelated_rows_stand_apart():
     page = render_page([run, run | {"arm": "isolated", "after": ["11100", "00010"]}])
     assert "| 0.000 | 0.500 | +50.0 ± 0.0 | 0.50 | 1.00 to 0.00 |" in page
     assert "0.500; own 1.00, others 0.00 | +0.0 ± 0.0; own +50.0 ± 0.0 |" in page
-    assert "no GRPO | 0.000 | 0.500 |  |" in render_page([run, run | {"arm": "no GRPO", "seed": 1}])
+    assert "GRPO | 0.000 | 0.500 |  |" in render_page([run, run | {"arm": "GRPO", "seed": 1}])
 
 
 def test_an_agent_alone_has_a_quarter_of_the_rows(tmp_path):

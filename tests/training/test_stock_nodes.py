@@ -81,6 +81,7 @@ def test_a_node_trains_on_its_owners_tools(deploy, tmp_path):
             json.dumps([{"name": "ring", "description": "Ring the bell."}])
         )
     small = "rounds=1 tasks.held_out=3 learner.prompts=2 learner.samples=2 learner.supervised=3".split()
+    small += ["tasks.rows.warm_start=2", "selfplay.bootstrap=2"]
     result, sent = deploy([{"tools": "hidden.json"}] * 2, *small, model=model, tools=["server.json"])
     assert result["bytes_sent_per_agent"] and "missed_rounds" not in result
     assert b"hidden" not in sent and b"that bell" not in sent

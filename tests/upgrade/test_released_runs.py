@@ -127,7 +127,7 @@ def test_an_interrupted_run_resumes(unpack, release, name):
 @pytest.mark.integration
 @pytest.mark.parametrize(
     ("release", "name"),
-    [("b85a6fcd", "rows"), *JOBS_OF_0_3, ("0.4", "tools"), ("0.5", "requests"), ("0.5", "sheets")],
+    [("b85a6fcd", "rows"), *JOBS_OF_0_3, ("0.4", "tools"), ("0.5", "sheets")],
 )
 def test_a_train_run_resumes_evaluates_and_exports(unpack, unpack_inputs, tmp_path, release, name):
     unpack_inputs(release)
@@ -145,17 +145,25 @@ def test_a_train_run_resumes_evaluates_and_exports(unpack, unpack_inputs, tmp_pa
 
 
 @pytest.mark.integration
-def test_a_run_with_a_removed_grammar_resumes_under_its_pin(unpack, unpack_inputs):
-    unpack_inputs("0.4")
-    run = unpack("0.4", "interrupted/database")
-    assert '"grammar":"composed"' in (run / "recipe.json").read_text()
-    pin = read_result(unpack("0.4", "finished/database"))["recipe_digest"]
+@pytest.mark.parametrize(
+    ("release", "name", "removed"),
+    [("0.4", "database", '"grammar":"composed"'), ("0.5", "requests", '"reply_kl"')],
+)
+def test_a_run_with_a_removed_setting_resumes_under_its_pin(
+    unpack, unpack_inputs, tmp_path, release, name, removed
+):
+    unpack_inputs(release)
+    run, finished = unpack(release, f"interrupted/{name}"), unpack(release, f"finished/{name}")
+    assert removed in (run / "recipe.json").read_text()
+    pin = read_result(finished)["recipe_digest"]
     dids = {index: agent["did"] for index, agent in json.loads((run / "agents.json").read_text()).items()}
     (run / "agents/0000/peers.json").write_text(json.dumps({"agents": dids, "recipe": pin}))
 
     result = run_here(str(run / "recipe.json"), [], run)
 
     assert (result["status"], result["rounds"], result["refused"]) == ("completed", 3, {})
+    assert main(["eval", "--run", str(finished)]) == 0
+    assert main(["export", "--run", str(finished), "--to", str(tmp_path / "export")]) == 0
 
 
 @pytest.mark.parametrize("release", ["b85a6fcd", "0.3", "0.4", "0.5"])

@@ -27,7 +27,7 @@ def list_targets(gradient: PolicyGradient, prompt: Prompt) -> Sequence[Target]:
     """Return the targets of a prompt's scenario: its own, or its demonstration up to an episode's token limit."""
     scenario = prompt.scenario
     if scenario.list_targets:
-        return scenario.list_targets()
+        return list(scenario.list_targets())
     if not scenario.demonstration:
         return []
     limit = gradient.settings.max_new_tokens

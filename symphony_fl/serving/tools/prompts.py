@@ -17,9 +17,10 @@ from symphony_fl.learning.skills import Task
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 from symphony_fl.learning.skills.structured import find_calls
 from symphony_fl.requests.tool_use import ToolUse, ToolUseError
-from symphony_fl.tools.conversation import MAX_SHOWN, Conversation, encode_conversation
+from symphony_fl.tools.conversation import Conversation, encode_conversation
 from symphony_fl.tools.formats import Signature, ToolFormat, Turn, choose_tool_format
 from symphony_fl.tools.messages import Message, choose_today
+from symphony_fl.tools.retrieval import MAX_SHOWN
 
 
 class RowFormat(ToolFormat):

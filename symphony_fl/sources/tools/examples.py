@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable
-from dataclasses import replace
 from typing import Any
 
 from symphony_fl.data.examples import Example
@@ -21,23 +20,16 @@ from symphony_fl.tools.short_calls import Call
 
 def convert_example(example: Example, trials: Trials) -> Dialogue:
     """Return a row's dialogue. Several calls without logged results are tried in turn, if they may run."""
-    messages = read_messages(example.messages or [{"role": "user", "content": example.prompt}])
-    unlearned = set(range(len(messages)))
+    start = example.messages or [{"role": "user", "content": example.prompt}]
     log = get_demonstration(example.columns)
-    for message in log:
-        if message["role"] == "tool":
-            messages[-1] = replace(messages[-1], results=(*messages[-1].results, message["content"]))
-            continue
-        if message["role"] == "assistant" and not message["weight"]:
-            unlearned.add(len(messages))
-        turn = read_text(message["content"])
-        is_call = message["role"] == "assistant" and turn.calls
-        messages.append(
-            Message("assistant", turn.text, turn.calls)
-            if is_call
-            else Message(message["role"], message["content"])
-        )
-    if not log:
+    messages = read_messages([*start, *log[:-1]])
+    unlearned = set(range(len(read_messages(start))))
+    turns = [one for one in log if one["role"] != "tool"]
+    unlearned |= {len(unlearned) + index for index, one in enumerate(turns) if not one["weight"]}
+    if log:
+        turn = read_text(log[-1]["content"])
+        messages.append(Message("assistant", turn.text, turn.calls))
+    else:
         calls = find_calls(example.answers[0]) or []
         trials.restart()
         for call in calls[:-1]:

@@ -30,6 +30,7 @@ from symphony_fl.sources.tools.skill import ADVICE, ToolSkill
 from symphony_fl.sources.tools.writer_training import WriterTrainer
 from symphony_fl.tools.evidence import list_words
 from symphony_fl.tools.short_calls import format_call
+from symphony_fl.tools.tool import Signature, ToolkitError
 
 logger = logging.getLogger(__name__)
 
@@ -59,18 +60,20 @@ class DialogueProposer:
     def propose(
         self, gradient: PolicyGradient, round: int, meter: Meter
     ) -> tuple[list[Task], list[grpo.Draft]]:
-        """Write the round's tasks, those of the steps in turn."""
+        """Write the round's tasks, those of the steps in turn. Raises ToolkitError if no call succeeds."""
         skill = self.skill
         rng = random.Random(f"{self.seed} {round}")
         tools = skill.select_own()
         steps = range((round - 1) * self.steps, round * self.steps)
-        offers = list_offers(tools, skill.add_needed, steps, self.seed)
+        offers = list_offers(self._select_taught(tools), skill.add_needed, steps, self.seed)
         with meter.clock("generate"):
             reserved = {_identify(task.prompt) for task in skill.write_tasks(gradient.policy, self.held_out)}
             writer = skill.load_writer(gradient.policy)
             if self.trainer:
                 writer = self.trainer.update_writer(writer)
-            composer = skill.build_composer(writer, tools, sorted(set(chain(*offers))), rng)
+            composer = skill.build_composer(
+                writer, tools, sorted(set(chain(*offers))) if skill.play.fraction else [], rng
+            )
             given = [self._choose_examples(offer, rng) for offer in offers]
             plans = [self._draw_plans(composer, *pair, round) for pair in zip(offers, given, strict=True)]
             worded = iter(composer.word_plans(list(chain(*plans))))
@@ -80,11 +83,15 @@ class DialogueProposer:
             plain = [] if own else list(map(composer.compose, planned))
             meter.add("proposals/written", len(own), len(own) + len(plain))
             chosen = examples + (own or _drop_reserved(plain, reserved) or plain)
-            unserved = self._count_unserved(rng) if chosen else self.count
+            if not chosen:
+                continue
+            unserved = int(self.count * skill.play.unserved + rng.random()) if skill.play.fraction else 0
             chosen += [composer.decline(composer.draw_unrelated(offer)) for _ in range(unserved)]
             offered = [tools[name] for name in offer]
             built = [skill.build_task(one, offered, rng) for one in chosen[: self.count]]
             tasks.append(list(islice(cycle(rng.sample(built, len(built))), self.count)))
+        if not tasks:
+            raise ToolkitError(f"--tools: no sampled call succeeded in round {round}; {ADVICE}")
         for cue, wording, fault in composer.attempts:
             answer = format_call(
                 {"name": cue.tool["name"], "arguments": {one.name: one.value for one in cue.facts}}
@@ -92,19 +99,22 @@ class DialogueProposer:
             meter.record_verdict(f"{wording.question} {wording.text}".strip(), answer, fault)
         if self.trainer:
             self.trainer.train(gradient, composer, [tools[name] for name in offers[0]], plans[0], meter)
-        return list(chain(*zip(*tasks, strict=True))), []
+        return list(chain(*zip(*islice(cycle(tasks), self.steps), strict=True))), []
 
-    def _count_unserved(self, rng: random.Random) -> int:
-        """Return a step's number of requests that no tool serves, rounded at random."""
-        return int(self.count * self.skill.play.unserved + rng.random())
+    def _select_taught(self, tools: dict[str, Signature]) -> dict[str, Signature]:
+        """Return the tools that have dialogues: all, or if none is written, those that the examples call."""
+        called = {call["name"] for dialogue in self.skill.load_examples() for call in list_calls(dialogue)}
+        taught = {name: tool for name, tool in tools.items() if name in called}
+        return tools if self.skill.play.fraction else taught or tools
 
     def _choose_examples(self, offer: Sequence[str], rng: random.Random) -> list[Composition]:
-        """Return some of the user's examples that need only the offered tools."""
+        """Return some of the user's examples for the offered tools. Those without a call are drawn as rarely."""
+        share = len(offer) / len(self.skill.own_tools)
         fitting = [
             Composition(calls[-1]["name"] if calls else "", dialogue)
             for dialogue in self.skill.load_examples()
             for calls in [list_calls(dialogue)]
-            if all(call["name"] in offer for call in calls)
+            if all(call["name"] in offer for call in calls) and (calls or rng.random() < share)
         ]
         places = round((1 - self.skill.play.fraction) * self.count)
         return rng.sample(fitting, min(len(fitting), places))
@@ -114,11 +124,11 @@ class DialogueProposer:
     ) -> list[Plan]:
         """Return plans for the rest of a step, in the curriculum's proportions."""
         play = self.skill.play
-        count = int(self.count * (1 - play.unserved)) - len(examples) if play.fraction else 0
+        count = max(1, int(self.count * (1 - play.unserved))) - len(examples) if play.fraction else 0
         drawn = self.sampler.sample(CURRICULUM_DRAWS, round, 0) if self.sampler else ()
         weights = Counter([*offer, *(task.prompt for task in drawn)])
         shares = Counter(dict.fromkeys(offer, 0))
-        for _ in range(count if examples else max(1, count)):
+        for _ in range(count):
             shares[min(offer, key=lambda name: (shares[name] + 0.5) / weights[name])] += 1
         plans = [(name, composer.planner.draw(name, offer)) for name in shares.elements()]
         for name in sorted(

@@ -13,8 +13,10 @@ from symphony_fl.data.tool_calls import CALL_START, format_calls, read_calls
 from symphony_fl.data.values import is_conversation
 from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, Stamp
 from symphony_fl.learning.skills.structured import find_calls
+from symphony_fl.sources.tools.environments.logs import get_demonstration
 from symphony_fl.sources.tools.environments.tasks import read_rows
 from symphony_fl.tools.messages import DECLINE, read_messages, read_today
+from symphony_fl.tools.tool import build_validator
 from symphony_fl.tools.toolkit import Toolkit
 
 _CALL_NAMES = ("calls", "tool_calls", "call", "tool", "function", "answer", "answers")
@@ -57,6 +59,22 @@ def read_requests(source: RowSource, stamp: Stamp, toolkit: Toolkit, *, is_check
     if is_checked:
         _check_conversations(source.path, rows)
     return rows
+
+
+def check_examples(path: str, rows: RowSet, toolkit: Toolkit) -> None:
+    """Raise DataError for the first row that cannot be taught: a call is invalid, or a log lacks a result."""
+    tools = toolkit.signatures[""]
+    validators = {tool["name"]: build_validator(tool["name"], tool["parameters"]) for tool in tools}
+    for index, example in enumerate(rows.examples):
+        try:
+            read_today(example.columns)
+            read_messages([*example.messages, *get_demonstration(example.columns)[:-1]])
+            for call in find_calls(example.answers[0]) or ():
+                validators[call["name"]](call["arguments"])
+        except (RowError, ValueError) as error:
+            raise DataError(
+                f"{path}, {rows.examples.locate(index)}: {error}; correct or remove the row"
+            ) from None
 
 
 def _find_column(names: list[str], given: str, *usual: str) -> str:

@@ -21,13 +21,13 @@ from symphony_fl.data.tables import Table
 from symphony_fl.data.tool_calls import format_calls
 from symphony_fl.learning.skills.base import SkillError, Task
 from symphony_fl.learning.skills.datasets.prompt_answer import Progress
-from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, read_stamp
+from symphony_fl.learning.skills.datasets.row_sets import RowSet, RowSource, Stamp, read_stamp
 from symphony_fl.learning.skills.structured import find_calls
 from symphony_fl.sources.tools.chains import Reference
 from symphony_fl.sources.tools.environments.limits import TOKEN_CHARACTERS
 from symphony_fl.sources.tools.environments.skill import GENERATED, EnvironmentSkill
 from symphony_fl.sources.tools.judge import Judge
-from symphony_fl.sources.tools.requests import read_requests
+from symphony_fl.sources.tools.requests import check_examples, read_requests
 from symphony_fl.sources.tools.starter.dialogues import Dialogue
 from symphony_fl.sources.tools.survey import Survey, survey_tools
 from symphony_fl.sources.tools.trials import Trials
@@ -175,11 +175,14 @@ class ToolSkill(EnvironmentSkill):
 
     def load_examples(self) -> Sequence[Dialogue]:
         """Return the user's examples. Raises SkillError."""
-        return _convert_examples(self, self.read_examples()) if self.questions else ()
+        return _convert_examples(self, read_stamp(self.questions)) if self.questions else ()
 
     def read_examples(self) -> RowSet:
         """Return the rows of the user's examples, without calling a tool. Raises SkillError."""
-        return self._load(self.questions, self.split, None, deduplicate=False)
+        rows = self._load(self.questions, self.split, None, deduplicate=False)
+        with self._naming_errors():
+            check_examples(self.questions, rows, self.load_toolkit())
+        return rows
 
     def add_needed(self, tools: set[str]) -> set[str]:
         """Return the tools with those that provide their ids, or that an example calls with them."""
@@ -239,7 +242,7 @@ class ToolSkill(EnvironmentSkill):
         example = WrittenRequest(
             1,
             messages[cut - 1].text,
-            [row for one in messages[:cut] for row in _flatten_message(one)],
+            tuple(row for one in messages[:cut] for row in _flatten_message(one)),
             (answer,),
             {TODAY: str(dialogue.today or "")},
             dialogue=dialogue,
@@ -317,11 +320,15 @@ def _flatten_message(message: Message) -> list[dict[str, str]]:
 
 
 @lru_cache(maxsize=4)
-def _convert_examples(skill: ToolSkill, rows: RowSet) -> list[Dialogue]:
+def _convert_examples(skill: ToolSkill, stamp: Stamp) -> list[Dialogue]:
     from symphony_fl.sources.tools.examples import convert_example  # loads torch
 
     trials = skill.open_trials()
-    return [convert_example(one, trials) for one in rows.examples if not skill.is_tested(one.prompt)]
+    return [
+        convert_example(one, trials)
+        for one in skill.read_examples().examples
+        if not skill.is_tested(one.prompt)
+    ]
 
 
 @lru_cache(maxsize=1)

@@ -32,6 +32,9 @@ PROBED_VALUES = 24  # per list
 VARIANTS = 8  # that show whether a result reveals the arguments
 MADE_UP = "Zyxquorv"
 
+type Ranked[T] = list[tuple[bool, T]]
+"""Sources of a parameter's values, the likeliest first, each after whether its name fits."""
+
 
 @dataclass
 class Survey:
@@ -76,7 +79,7 @@ class _Surveyor:
     def run(self) -> Survey:
         trials = self._trials
         survey = self._survey
-        for tool in sorted(trials.list_catalogues(), key=lambda tool: tool not in trials.readers):
+        for tool in trials.list_catalogues():
             trials.restart()
             result = trials.call(tool, {})
             if tool in trials.readers or (len(list_fields(result)) > 1 and trials.call(tool, {}) == result):
@@ -127,32 +130,20 @@ class _Surveyor:
             survey.values[tool, name] = [
                 value for is_related, values in ranked if is_related for value in values
             ]
-        links = {name: ranked for name in _list_open(schema) if (ranked := self._rank_links(tool, name))}
+        links = {name: own for name in _list_open(schema) if (own := self._rank_links(tool, name))}
         named = {name: ranked[0][1] for name, ranked in links.items() if ranked[0][0]}
         survey.links |= {(tool, name): link for name, link in named.items()}
         if not self._trials.can_run(tool):
             return
         baselines = [self._try_tool(tool, {}, {}) for _ in range(VARIANTS)]
         usual = {_mask_result(one) for one in baselines if one.has_succeeded}
-        found = None
-        for attempt in range(ATTEMPTS if len(usual) < 2 and (links or any(lists.values())) else 0):
-            chosen = {
-                name: self._rng.choice(one)[1] for name, one in links.items() if self._rng.random() < 0.5
-            }
-            chosen = chosen if attempt else named
-            texts = {
-                name: self._rng.choice(one if attempt else one[:1])[1] for name, one in lists.items() if one
-            }
-            chain = self._try_tool(tool, chosen, texts)
-            if chain.has_succeeded and len(chain.calls) <= MAX_CALLS and _mask_result(chain) not in usual:
-                found = chain
-                break
+        found = self._search_call(tool, links, named, lists, usual) if len(usual) < 2 else None
         if found:
-            survey.misses |= dict.fromkeys([tool] * len(usual), min(usual, default=""))
-            self._solved[tool] = found
-            self._probe_parameters(
-                tool, chosen, named, {name: [one for _, one in lists[name]] for name in lists}
-            )
+            self._solved[tool], chosen = found
+            survey.misses |= {tool: miss for miss in usual}
+            self._probe_parameters(tool, chosen, named, lists)
+            if not any(own == tool for own, _ in (*survey.closed, *survey.links)):
+                survey.misses.pop(tool, None)  # another argument has changed the result
         elif len(usual) > 1 or (usual and not _list_open(schema)):
             self._solved[tool] = next(one for one in baselines if one.has_succeeded)
         else:
@@ -162,8 +153,29 @@ class _Surveyor:
         if len(self._solved[tool].calls) == 1:
             self._find_revealed(tool)
 
-    def _rank_lists(self, tool: str, name: str, schema: Schema) -> list[tuple[bool, list[str]]]:
-        """Return the likeliest lists of a parameter's values, each after whether its name is related."""
+    def _search_call(
+        self,
+        tool: str,
+        links: Mapping[str, Ranked[Link]],
+        named: dict[str, Link],
+        lists: Mapping[str, Ranked[list[str]]],
+        usual: set[str],
+    ) -> tuple[Chain, dict[str, Link]] | None:
+        """Return a call whose candidates give another result than the `usual` ones, and its providers."""
+        rng = self._rng
+        for attempt in range(ATTEMPTS if links or any(lists.values()) else 0):
+            drawn = {name: rng.choice(one)[1] for name, one in links.items() if rng.random() < 0.5}
+            chosen = drawn if attempt else named
+            texts = {name: rng.choice(one if attempt else one[:1])[1] for name, one in lists.items() if one}
+            chain = self._try_tool(tool, chosen, texts)
+            if chain.has_succeeded and len(chain.calls) <= MAX_CALLS:
+                arguments = chain.calls[-1]["arguments"]
+                if _mask_result(chain) not in {mask_arguments(one, arguments) for one in usual}:
+                    return chain, chosen
+        return None
+
+    def _rank_lists(self, tool: str, name: str, schema: Schema) -> Ranked[list[str]]:
+        """Return the likeliest lists of a parameter's values."""
         subject = list_stems(name, str(schema.get("description", "")))
         origins = self._trials.origins
 
@@ -176,8 +188,8 @@ class _Surveyor:
         examples = [one for one in schema.get("examples", ()) if isinstance(one, str)]
         return [one for one in [(True, examples), *ranked] if one[1]][:PROBED_LISTS]
 
-    def _rank_links(self, tool: str, name: str) -> list[tuple[bool, Link]]:
-        """Return the tools of the same server that return a new id, each after whether its key names the parameter."""
+    def _rank_links(self, tool: str, name: str) -> Ranked[Link]:
+        """Return the tools of the same server that return a new id."""
         signatures = self._trials.signatures
         words = split_name(name)
         subject = list_stems(tool, signatures[tool]["description"])
@@ -206,7 +218,7 @@ class _Surveyor:
         tool: str,
         chosen: Mapping[str, Link],
         named: Mapping[str, Link],
-        lists: Mapping[str, list[list[str]]],
+        lists: Mapping[str, Ranked[list[str]]],
     ) -> None:
         """Keep the providers and the values on which the tool's successful call depends."""
         survey = self._survey
@@ -219,7 +231,7 @@ class _Surveyor:
                     survey.links.pop((tool, name), None)
             elif name not in chosen:
                 accepted = []
-                for values in lists[name]:
+                for _, values in lists[name]:
                     tried = self._rng.sample(values, min(len(values), PROBED_VALUES))
                     valid = [one for one in tried if self._vary(tool, name, one).has_succeeded]
                     accepted += values if valid == tried else valid

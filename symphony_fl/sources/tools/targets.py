@@ -61,7 +61,7 @@ def _encode_turns(
                 tool_format, prompt, Message("assistant", "", [call]), weights._replace(decision=decision)
             )
         elif message.role == "assistant" and not (is_learned or message.calls):
-            margin = MARGIN if index == first else 0.0
+            margin = 0.0 if dialogue.pending or any(one.calls for one in messages) else MARGIN
             yield from (Target(prompt, [token], [-weights.decision], margin) for token in openers)
         if index + 1 < len(messages):
             prompt = append_message(tool_format, prompt, message)

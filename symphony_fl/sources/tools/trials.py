@@ -43,16 +43,18 @@ class Trials:
         self.readers = set(filter(self._is_reader, {*self.signatures, *self._allowed}))
 
     def list_catalogues(self) -> list[str]:
-        """Return the tools that need no argument and may be readers, including those that are not offered."""
+        """Return the readers that need no argument, offered or not, and the offered tools that take none."""
         schemas = {name: one["inputSchema"] for name, one in self._allowed.items()}
         schemas |= {name: one["parameters"] for name, one in self.signatures.items()}
-        return [
+        readers = [name for name, one in schemas.items() if name in self.readers and not one.get("required")]
+        others = [
             name
-            for name, schema in schemas.items()
-            if self.can_run(name)
-            and not schema.get("required")
-            and (name in self.readers or (self._get_hint(name) is None and not schema.get("properties")))
+            for name, tool in self.signatures.items()
+            if name not in self.readers
+            and self._get_hint(name) is None
+            and not tool["parameters"]["properties"]
         ]
+        return list(filter(self.can_run, readers + others))
 
     def can_run(self, name: str) -> bool:
         """Return whether calls of a tool are executed."""

@@ -18,6 +18,7 @@ import symphony_fl as sf
 from scripts.measure import ROOT
 from symphony_fl.build.components import build_row_skill, held_out_tasks
 from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_policy
+from symphony_fl.build.preflight import preflight
 from symphony_fl.cli.main import main
 from symphony_fl.config.allowed import Allowed
 from symphony_fl.config.recipe import RecipeError
@@ -168,6 +169,31 @@ def test_examples_fill_half_of_a_step_and_seed_values(model, tmp_path):
     prompts = [task.prompt for task in propose(recipe, tmp_path)[0]]
     assert sum(one.startswith("Pull rope") for one in prompts) >= len(prompts) / 2
     assert "ring bell Tenor" in prompts and "Pull rope 3." not in prompts
+
+
+@pytest.mark.parametrize(
+    ("row", "problem"),
+    [
+        (
+            {"request": "Add some.", "tool": "add_chairs", "arguments": {"count": "some"}},
+            "'count': 'some' is not of",
+        ),
+        ({"request": "Add some.", "tool": "add_chairs", "arguments": {}}, "'count' is a required"),
+        ({"request": "Go.", "tool": "fly", "arguments": {}}, "calls 'fly'"),
+    ],
+)
+def test_an_example_that_cannot_be_taught_is_named(model, tmp_path, row, problem):
+    (file := tmp_path / "own.jsonl").write_text(json.dumps(row))
+    with pytest.raises(RecipeError, match=f"own.jsonl, line 1: {problem}"):
+        preflight(plan_episodes(model, [], tools=[LIBRARY], questions=str(file)), print, local=True)
+
+
+def test_a_members_examples_stay_on_its_device(model, tmp_path):
+    (file := tmp_path / "own.csv").write_text("request,tool\nChime!,ring\n")
+    request = TrainRequest([], model, 2, rows={"tools": save_schemas(tmp_path, RING), "questions": str(file)})
+    recipe, bindings = plan_shared_task(request, print)
+    assert "own.csv" not in recipe.to_json()
+    assert bindings.apply(recipe.tasks.rows[0]).questions == str(file)
 
 
 def test_a_preview_can_be_edited_and_trained_on_alone(model, tmp_path, capsys):

@@ -99,6 +99,20 @@ def test_failures_and_ids_are_known_by_their_effect_in_any_language(tmp_path):
     }
 
 
+def test_a_tool_that_accepts_any_text_has_no_miss(tmp_path):
+    code = """
+DISPOSABLE = True
+def list_words():
+    "List them."
+    return {"words": ["note", "created"]}
+def create_note(title: str):
+    "Create one."
+    return f"Created note {title}"
+"""
+    survey = survey_tools(open_code(tmp_path, code))
+    assert (survey.misses, survey.closed) == ({}, set())
+
+
 def test_a_tool_that_may_write_gets_the_id_that_its_parameter_names(tmp_path):
     trials = open_code(tmp_path, UNEXECUTED)
     survey = survey_tools(trials)

@@ -322,7 +322,7 @@ def check_count(toolkit: Toolkit) -> None:
     if (count := max(map(len, toolkit.signatures.values()))) > MAX_UNRETRIEVED:
         raise LocalRecipeError(
             f"--tools: {count} tools, but this run shows all in each prompt, and takes at most {MAX_UNRETRIEVED}; "
-            "name fewer, or give the tools alone, with --rounds 0 or tasks.rows.checks=true"
+            "name fewer, or give the tools alone, and leave tasks.rows.checks on"
         )
 
 

@@ -38,7 +38,7 @@ def read_plain_examples() -> list[Pair]:
 
 def derive_examples() -> list[Pair]:
     """Return the examples that the corpus holds."""
-    pairs = []
+    pairs: list[Pair] = []
     for toolset in read_corpus():
         pairs += _list_values(toolset)
         for dialogue in toolset.dialogues:
