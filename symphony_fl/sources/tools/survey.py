@@ -140,7 +140,8 @@ class _Surveyor:
         found = self._search_call(tool, links, named, lists, usual) if len(usual) < 2 else None
         if found:
             self._solved[tool], chosen = found
-            survey.misses |= {tool: miss for miss in usual}
+            if usual:
+                survey.misses[tool] = min(usual)
             self._probe_parameters(tool, chosen, named, lists)
             if not any(own == tool for own, _ in (*survey.closed, *survey.links)):
                 survey.misses.pop(tool, None)  # another argument has changed the result

@@ -184,7 +184,7 @@ def test_examples_fill_half_of_a_step_and_seed_values(model, tmp_path):
 )
 def test_an_example_that_cannot_be_taught_is_named(model, tmp_path, row, problem):
     (file := tmp_path / "own.jsonl").write_text(json.dumps(row))
-    with pytest.raises(RecipeError, match=f"own.jsonl, line 1: {problem}"):
+    with pytest.raises(RecipeError, match=f"own.jsonl, row 1: {problem}"):
         preflight(plan_episodes(model, [], tools=[LIBRARY], questions=str(file)), print, local=True)
 
 
