@@ -51,7 +51,7 @@ def test_help_explains_every_flag(
 ) -> None:
     monkeypatch.setenv("COLUMNS", "200")
     assert main([name, "--help"]) == 0
-    said = capsys.readouterr().out
+    said = capsys.readouterr().out.replace(",--", " --")  # a flag with two names
     options = [option for option in COMMANDS[name].params if isinstance(option, click.Option)]
     assert [option.opts[-1] for option in options if not option.help] == [], "say what it does"
     assert [option.opts[-1] for option in options if f" {option.opts[-1]} " not in said] == []
