@@ -104,9 +104,9 @@ def _check_row_options(recipe: Recipe, rows: RowsOptions) -> None:
         ("reward_range", rows.metric == "reward", "needs metric reward"),
         *((key, False, f"does not apply to {source.noun}") for key in source.unused_options),
         *(
-            (key, key in source.own_options, f"needs {one.noun}")
-            for one in sources
-            for key in one.own_options
+            (key, key in source.own_options, f"needs {', or '.join(sorted(nouns))}")
+            for key in dict.fromkeys(key for one in sources for key in one.own_options)
+            for nouns in [{one.noun for one in sources if key in one.own_options}]
         ),
         *source.list_constraints(rows),
     ):
