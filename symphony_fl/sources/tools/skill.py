@@ -94,6 +94,9 @@ class ToolSkill(EnvironmentSkill):
     def path(self) -> str:
         return GENERATED
 
+    def _index_tools(self) -> dict[str, Signature]:
+        return {tool["name"]: tool for tool in self.load_toolkit().signatures[""]}
+
     @cached_property
     def tool_names(self) -> list[str]:
         """The names of all tools."""
@@ -194,7 +197,7 @@ class ToolSkill(EnvironmentSkill):
     def select_own(self) -> dict[str, Signature]:
         """Return this agent's tools with all that they need, by name."""
         names = self.add_needed(set(self.own_tools))
-        return {tool["name"]: tool for tool in self.load_toolkit().signatures[""] if tool["name"] in names}
+        return {name: tool for name, tool in self._index_tools().items() if name in names}
 
     def build_composer(
         self, writer: Writer, tools: dict[str, Signature], names: Sequence[str], rng: random.Random
@@ -218,7 +221,7 @@ class ToolSkill(EnvironmentSkill):
         self, writer: Writer, kinds: Sequence[str], rng: random.Random
     ) -> list[Composition]:
         """Return a dialogue for each tool or `UNSERVED`, with all tools on offer. A program words any that is left."""
-        tools = {tool["name"]: tool for tool in self.load_toolkit().signatures[""]}
+        tools = self._index_tools()
         names = sorted(self.load_survey().add_providers(tools.keys() & kinds))
         composer = self.build_composer(writer, tools, names, rng)
         plans = [plan for kind in kinds if kind in tools and (plan := composer.planner.draw(kind, names))]

@@ -10,6 +10,7 @@ import random
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cache, partial
 from itertools import batched, combinations
 from typing import NamedTuple
 
@@ -126,7 +127,8 @@ class Writer:
 
     def reject_unclear(self, attempts: Sequence[Attempt], tools: Mapping[str, Signature]) -> list[Attempt]:
         """Return the attempts, with a fault for each that suits another cue nearly as well."""
-        rivals = [[] if one.fault else list(_list_rivals(one, tools)) for one in attempts]
+        find_similar = cache(partial(list_similar, tools=tools))
+        rivals = [[] if one.fault else list(_list_rivals(one, tools, find_similar)) for one in attempts]
         pairs = [
             (cue, one.wording)
             for one, others in zip(attempts, rivals, strict=True)
@@ -198,7 +200,9 @@ def _choose_stop(cue: Cue) -> Stop:
     return After(USER.strip(), "\n") if cue.is_answer else "\n"
 
 
-def _list_rivals(attempt: Attempt, tools: Mapping[str, Signature]) -> Iterator[tuple[Cue, float]]:
+def _list_rivals(
+    attempt: Attempt, tools: Mapping[str, Signature], find_similar: Callable[[str], list[str]]
+) -> Iterator[tuple[Cue, float]]:
     """Yield the cues that no program can tell from an attempt's own by its wording, each with the required lead."""
     cue = attempt.cue
     free = [fact for fact in cue.facts if not fact.choices]
@@ -206,7 +210,7 @@ def _list_rivals(attempt: Attempt, tools: Mapping[str, Signature]) -> Iterator[t
     def reword(words: Mapping[Fact, str]) -> Cue:
         return replace(cue, facts=[one._replace(words=words.get(one, one.words)) for one in cue.facts])
 
-    for name in [] if cue.is_answer else list_similar(cue.tool["name"], tools)[:RIVALS]:
+    for name in [] if cue.is_answer else find_similar(cue.tool["name"])[:RIVALS]:
         names = tools[name]["parameters"]["properties"]
         if all(fact.name in names for fact in free):
             yield (
