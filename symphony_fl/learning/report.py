@@ -56,6 +56,7 @@ class LearnReport:
     shared : proposals of its own model to be shown to the neighbours.
     probed : by skill, mean reward and number of the tasks that were tried without training on them; None where the
         learner does not probe.
+    taught : each task whose turns were targets, with the probability that the model would have written them before.
     """
 
     reward: float
@@ -75,6 +76,7 @@ class LearnReport:
     cpu_seconds: dict[str, float] = field(default_factory=dict)
     probed: dict[str, tuple[float, int]] | None = None
     verdicts: tuple[Verdict, ...] = ()
+    taught: tuple[tuple[Task, float], ...] = ()
 
     def earned(self) -> dict[str, tuple[float, int]]:
         """Return the mean reward and the attempt count by skill, from the probes if any, or else from training."""
@@ -125,6 +127,7 @@ class Meter:
         self.metrics: dict[str, float] = {}  # reported as they are
         self.attempts: list[Attempt] = []
         self.verdicts: list[Verdict] = []
+        self.taught: list[tuple[Task, float]] = []
         self.skips: Counter[str] = Counter()  # skipped steps and tasks, by reason
 
     @contextmanager
@@ -226,6 +229,7 @@ class Meter:
             cpu_seconds=dict(self.cpu_seconds),
             probed=probed,
             verdicts=tuple(self.verdicts),
+            taught=tuple(self.taught),
         )
 
     def _mean(self, name: str) -> float:

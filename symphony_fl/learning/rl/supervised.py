@@ -6,9 +6,11 @@ the rows' own answers does, in the same optimizer step.
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import chain, islice
 
 import torch
 
@@ -66,7 +68,7 @@ class Supervision:
         settings = gradient.settings
         prompts = [settings.form.prompt(base, task) for task in tasks]
         if prompts[0].scenario:
-            yield from self._teach_episodes(gradient, prompts, meter)
+            yield from self._teach_episodes(gradient, tasks, prompts, meter)
             return
         rows = encode_targets(base, settings, tasks, prompts)
         by_skill = {task.skill: prompt for task, prompt in zip(tasks, prompts, strict=True)}
@@ -92,16 +94,22 @@ class Supervision:
         return sum(map(float, self.compute_losses(gradient, tasks, Meter()))) / self.weight
 
     def _teach_episodes(
-        self, gradient: PolicyGradient, prompts: Sequence[Prompt], meter: Meter
+        self, gradient: PolicyGradient, tasks: Sequence[Task], prompts: Sequence[Prompt], meter: Meter
     ) -> Iterator[torch.Tensor]:
         """Yield the losses of the prompts' demonstrations."""
-        if not (batch := [one for prompt in prompts for one in list_targets(gradient, prompt)]):
+        targets = [list_targets(gradient, prompt) for prompt in prompts]
+        if not (batch := list(chain(*targets))):
             return
         mean = 0.0
-        for loss in compute_episode_losses(gradient, batch):
+        chances: list[float] = []
+        for loss in compute_episode_losses(gradient, batch, chances):
             mean += float(loss.detach())
             yield self.weight * loss
         meter.add("supervised/loss", mean)
+        rest = iter(chances)
+        meter.taught += [
+            (task, math.prod(islice(rest, len(own)))) for task, own in zip(tasks, targets, strict=True) if own
+        ]
 
 
 def measure_loss(policy: Policy, settings: GRPOSettings, tasks: Sequence[Task]) -> tuple[float, int]:

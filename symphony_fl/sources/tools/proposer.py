@@ -1,8 +1,8 @@
 """A round's tasks: calls first, their wording afterwards (eq. 5 and 6).
 
 Each step offers a few tools. Its dialogues are the user's examples for those, written ones, and requests that none of
-them serves. The curriculum divides the written ones among the tools, with more for those on which the network's
-shared reward is low. Calls before requests: Zhou et al., "ToolGrad", arXiv 2508.04086.
+them serves. More of the written ones go to the tools on which the model is weak, and with GRPO, to those on which the
+network's shared reward is low. Calls before requests: Zhou et al., "ToolGrad", arXiv 2508.04086.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import cast
 
 import numpy as np
 
-from symphony_fl.learning.report import Meter
+from symphony_fl.learning.report import LearnReport, Meter
 from symphony_fl.learning.rl import grpo
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.skills import Task
@@ -26,7 +26,8 @@ from symphony_fl.sources.tools.composer import Composer, Composition
 from symphony_fl.sources.tools.examples import list_calls
 from symphony_fl.sources.tools.offers import list_offers
 from symphony_fl.sources.tools.plans import Plan
-from symphony_fl.sources.tools.skill import ADVICE, ToolSkill
+from symphony_fl.sources.tools.skill import ADVICE, ToolSkill, WrittenRequest
+from symphony_fl.sources.tools.weakness import Weakness
 from symphony_fl.sources.tools.writer_training import WriterTrainer
 from symphony_fl.tools.evidence import list_words
 from symphony_fl.tools.short_calls import format_call
@@ -35,6 +36,7 @@ from symphony_fl.tools.tool import Signature, ToolkitError
 logger = logging.getLogger(__name__)
 
 CURRICULUM_DRAWS = 1024  # that estimate the tools' shares
+_WEAKNESS = "weakness"
 _WRITER = "writer_"  # before the names of its arrays
 
 
@@ -55,6 +57,7 @@ class DialogueProposer:
     steps: int
     count: int
     trainer: WriterTrainer | None
+    weakness: Weakness
     seed: str
 
     def propose(
@@ -126,7 +129,8 @@ class DialogueProposer:
         play = self.skill.play
         count = max(1, int(self.count * (1 - play.unserved))) - len(examples) if play.fraction else 0
         drawn = self.sampler.sample(CURRICULUM_DRAWS, round, 0) if self.sampler else ()
-        weights = Counter([*offer, *(task.prompt for task in drawn)])
+        draws = Counter([*offer, *(task.prompt for task in drawn)])
+        weights = {name: draws[name] * self.weakness.weigh_tool(name) for name in offer}
         shares = Counter(dict.fromkeys(offer, 0))
         for _ in range(count):
             shares[min(offer, key=lambda name: (shares[name] + 0.5) / weights[name])] += 1
@@ -141,23 +145,35 @@ class DialogueProposer:
 
 
 class DialogueLearner(grpo.GRPO):
-    """GRPO whose state includes that of a trained writer."""
+    """GRPO whose state includes that of its proposer."""
+
+    proposer: DialogueProposer
+
+    def improve(self, round: int, steps: int) -> LearnReport:
+        report = super().improve(round, steps)
+        self.proposer.weakness.record_round(
+            (cast(WrittenRequest, task.example).tool, chance) for task, chance in report.taught
+        )
+        return report
 
     def state(self) -> dict[str, np.ndarray]:
-        trainer = self._get_trainer()
-        return super().state() | {
-            _WRITER + name: one for name, one in (trainer.state if trainer else {}).items()
-        }
+        trainer = self.proposer.trainer
+        writer = {_WRITER + name: one for name, one in (trainer.state if trainer else {}).items()}
+        return super().state() | writer | {_WEAKNESS: self.proposer.weakness.counts}
 
     def load_state(self, state: dict[str, np.ndarray]) -> None:
-        super().load_state({name: one for name, one in state.items() if not name.startswith(_WRITER)})
-        if trainer := self._get_trainer():
+        super().load_state(
+            {name: one for name, one in state.items() if not name.startswith((_WRITER, _WEAKNESS))}
+        )
+        weakness = self.proposer.weakness
+        if (
+            _WEAKNESS in state and state[_WEAKNESS].shape == weakness.counts.shape
+        ):  # a server's tools can change
+            weakness.counts = state[_WEAKNESS]
+        if trainer := self.proposer.trainer:
             trainer.state = {
                 name.removeprefix(_WRITER): one for name, one in state.items() if name.startswith(_WRITER)
             }
-
-    def _get_trainer(self) -> WriterTrainer | None:
-        return cast(DialogueProposer, self.proposer).trainer
 
 
 def _replace_lost(

@@ -58,6 +58,7 @@ class WrittenRequest(Example):
 
     Attributes
     ----------
+    tool : the one that the dialogue is about, if any.
     kind : the tool that is due, `UNSERVED` or `INCOMPLETE`.
     references : those among the calls that are due.
     must_stop : whether those calls fail, so that a reply must follow.
@@ -65,6 +66,7 @@ class WrittenRequest(Example):
 
     dialogue: Dialogue = field(kw_only=True)
     offered: Sequence[Signature] = field(kw_only=True)
+    tool: str = field(kw_only=True)
     kind: str = field(kw_only=True)
     references: Sequence[Reference] = field(kw_only=True)
     must_stop: bool = field(kw_only=True)
@@ -250,6 +252,7 @@ class ToolSkill(EnvironmentSkill):
             {TODAY: str(dialogue.today or "")},
             dialogue=dialogue,
             offered=offered,
+            tool=composition.tool,
             kind=kind if calls or kind == UNSERVED else INCOMPLETE,
             references=composition.references if is_last else (),
             must_stop=not is_last,

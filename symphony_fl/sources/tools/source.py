@@ -40,6 +40,7 @@ from symphony_fl.sources.tools.offers import MAX_UNDIVIDED, OFFERED
 from symphony_fl.sources.tools.skill import INCOMPLETE, UNSERVED, ToolSkill
 from symphony_fl.sources.tools.starter.adapter import StarterAdapter, count_steps
 from symphony_fl.sources.tools.starter.location import STARTER, WRITER
+from symphony_fl.sources.tools.weakness import Weakness
 from symphony_fl.tools.retrieval import MAX_SHOWN, RETRIEVED
 from symphony_fl.training.adjustments.targets import SAMPLING_OPTIONS, SELECTORS
 from symphony_fl.training.choices import Choice, ExplainedValues
@@ -282,6 +283,7 @@ class Tools(Environments):
             recipe.learner.steps,
             _count_tasks(recipe),
             WriterTrainer(play.group, play.weight) if play.weight else None,
+            Weakness(context.skills[0].tool_names),
             f"{context.seed}{start}",
         )
 

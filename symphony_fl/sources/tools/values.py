@@ -14,8 +14,8 @@ DrawText = Callable[[str, Schema], Any]
 
 USUAL_RANGE = 60  # of a number without bounds
 MAX_ITEMS = 8
-MEAN_OPTIONAL = 2  # arguments of a call, at most
 _P_OPTIONAL = 0.5  # a model learns to omit rarer arguments, even if the request states them
+_P_FURTHER = 0.4  # optional argument; most requests state one or two, and only a single one shows its meaning
 _P_BOUND = 0.12  # of a number in a wide, closed range
 _P_ROUND = 0.6  # of a multiple of five, in a wide range
 _P_FRACTION = 0.3
@@ -107,14 +107,16 @@ def _draw_object(rng: random.Random, schema: Schema, draw_text: DrawText) -> dic
     """Return the required properties, and some others that differ from their defaults."""
     properties = list_properties(schema)
     required = schema.get("required", ())
-    share = min(_P_OPTIONAL, MEAN_OPTIONAL / max(1, len(properties) - len(required)))
-    values = {}
-    for name, one in properties.items():
-        value = draw_value(rng, name, one, draw_text)
-        is_drawn = rng.random() < share
-        if value is not None and (name in required or (is_drawn and value != one.get("default"))):
-            values[name] = value
-    return values
+    values = {name: draw_value(rng, name, one, draw_text) for name, one in properties.items()}
+    values = {name: value for name, value in values.items() if value is not None}
+    optional = [
+        name for name in values if name not in required and values[name] != properties[name].get("default")
+    ]
+    count = int(rng.random() >= (1 - _P_OPTIONAL) ** len(optional))
+    while 0 < count < len(optional) and rng.random() < _P_FURTHER:
+        count += 1
+    chosen = {*required, *rng.sample(optional, count)}
+    return {name: value for name, value in values.items() if name in chosen}
 
 
 def _draw_number(rng: random.Random, schema: Schema) -> float:

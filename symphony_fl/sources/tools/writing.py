@@ -37,13 +37,14 @@ from symphony_fl.sources.tools.cues import (
 )
 from symphony_fl.sources.tools.moments import find_sample
 from symphony_fl.sources.tools.starter.examples import read_plain_examples
-from symphony_fl.sources.tools.values import list_free_texts
+from symphony_fl.sources.tools.values import list_free_texts, list_properties
 from symphony_fl.sources.tools.words import list_similar, split_name
 from symphony_fl.tools.evidence import list_words
 from symphony_fl.tools.grounding import MOMENT
 from symphony_fl.tools.tool import Signature
 
-TEMPERATURE = 0.7
+TEMPERATURE = 0.8
+TOP_P = 0.85  # rarer tokens often derail a turn
 VALUE_TEMPERATURE = 0.9
 TURN_TOKENS = 32  # besides the values
 VALUE_TOKENS = 28
@@ -51,6 +52,7 @@ VALUE_LISTS = 2  # per parameter
 EXAMPLES = 8  # in the prompt of a model that was not trained as a writer
 SCORED_ROWS = 32
 RIVALS = 2  # tools or choices against which a turn is compared
+MAX_CHOICES = 4  # of a missing value, which a turn must not imply
 LEAD = 1.5  # of a turn's log-probability over that for a similar tool or another choice
 ORDER_LEAD = 0.3  # and over that for two values exchanged, on which it depends less
 _INSTRUCTION = "Continue each text in the same way. Use every given value, and add none."
@@ -121,6 +123,7 @@ class Writer:
                 [Prompt(self._add_examples(text), (stop,)) for text, stop in prompts],
                 max_new_tokens=limit,
                 temperature=temperature,
+                top_p=TOP_P,
                 seed=seed,
                 end_ids=base.end_ids,
             )
@@ -221,6 +224,13 @@ def _list_rivals(
         if fact.choices and not set(list_words(attempt.wording.text)).issuperset(split_name(fact.words)):
             others = [spell_value(one) for one in fact.choices if one != fact.value]
             yield from ((reword({fact: one}), LEAD) for one in others[:RIVALS])
+    for name in [] if cue.is_answer else cue.missing:
+        rest = [one for one in cue.missing if one != name]
+        for choice in list_properties(cue.tool["parameters"]).get(name, {}).get("enum", ())[:MAX_CHOICES]:
+            yield (
+                replace(cue, facts=[*cue.facts, Fact(name, choice, spell_value(choice))], missing=rest),
+                LEAD,
+            )
     for one, other in combinations(free, 2):
         if (
             one.name != other.name
