@@ -73,7 +73,7 @@ MAY_IMPORT = {
         "simulation": {"config", "metrics"},
         "build": {"config", "data", "exchange", "learning", "simulation"},
         "society": {"identity"},
-        "requests": {"identity", "learning", "society"},
+        "requests": {"data", "identity", "learning", "society"},
         "serving": {
             "build",
             "config",

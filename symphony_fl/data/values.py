@@ -123,3 +123,12 @@ def to_answers(value: Any) -> tuple[str, ...]:
     if not isinstance(value, list) or any(isinstance(item, list | dict) for item in value):
         value = [value]
     return tuple(dict.fromkeys(text for item in value if (text := to_text(item).strip())))
+
+
+def is_deeper(value: Any, levels: int) -> bool:
+    """Return whether lists and objects are nested more than `levels` deep."""
+    if isinstance(value, dict):
+        value = list(value.values())
+    if not isinstance(value, list | tuple):
+        return False
+    return levels == 0 or any(is_deeper(item, levels - 1) for item in value)

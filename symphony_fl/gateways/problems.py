@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from http import HTTPStatus
 
@@ -16,6 +17,8 @@ from symphony_fl.errors import printable
 from symphony_fl.requests.request import RequestError
 
 MEDIA_TYPE = "application/problem+json"
+CHAT_PATH = "/v1/chat/completions"
+_FIELD = re.compile(r"[a-z_]+(\.\S+)?(?=: )")  # at the start of a cause
 
 
 class ClientError(BaseModel):
@@ -23,8 +26,8 @@ class ClientError(BaseModel):
 
     message: str
     type: str
-    param: None = None
-    code: None = None
+    param: str | None = None
+    code: str | None = None
 
 
 class Problem(BaseModel):
@@ -37,20 +40,25 @@ class Problem(BaseModel):
     error: ClientError
 
 
-def build_problem(status: HTTPStatus, detail: str) -> Problem:
-    """Return the body of an error response."""
+def build_problem(status: HTTPStatus, detail: str, code: str | None = None) -> Problem:
+    """Return the body of an error response. `code` is one of OpenAI's."""
     kind = "server_error" if status >= HTTPStatus.INTERNAL_SERVER_ERROR else "invalid_request_error"
-    error = ClientError(message=printable(detail), type=kind)
+    message = printable(detail)
+    field = _FIELD.match(message) if status is HTTPStatus.BAD_REQUEST else None
+    error = ClientError(message=message, type=kind, param=field[0] if field else None, code=code)
     return Problem(title=status.phrase, status=int(status), detail=error.message, error=error)
 
 
 class Refused(Exception):
     """A rejected request, answered with a problem detail. `retry_after` is the suggested delay in seconds."""
 
-    def __init__(self, status: HTTPStatus, detail: str, retry_after: int | None = None) -> None:
+    def __init__(
+        self, status: HTTPStatus, detail: str, retry_after: int | None = None, code: str | None = None
+    ) -> None:
         super().__init__(detail)
         self.status = status
         self.retry_after = retry_after
+        self.code = code
 
 
 def documented(*statuses: HTTPStatus) -> dict[int | str, dict[str, object]]:
@@ -68,19 +76,19 @@ def install(app: FastAPI) -> None:
     @app.exception_handler(Refused)
     async def refused(request: Request, error: Refused) -> JSONResponse:
         """Respond with the error's own status, message and retry delay."""
-        return _build_response(error.status, str(error), error.retry_after)
+        return _build_response(error.status, str(error), error.retry_after, code=error.code)
 
     @app.exception_handler(RequestError)
     async def unusable(request: Request, error: RequestError) -> JSONResponse:
-        """Respond with 422 and the error's message."""
-        return _build_response(HTTPStatus.UNPROCESSABLE_ENTITY, str(error))
+        """Respond with the error's message."""
+        return _build_response(_choose_invalid_status(request), str(error))
 
     @app.exception_handler(RequestValidationError)
     async def invalid(request: Request, error: RequestValidationError) -> JSONResponse:
-        """Respond with 422, naming the first invalid field and its error."""
+        """Respond with the first invalid field and its error."""
         first = error.errors()[0]
         where = ".".join(str(part) for part in first["loc"][1:]) or str(first["loc"][0])
-        return _build_response(HTTPStatus.UNPROCESSABLE_ENTITY, f"{where}: {first['msg']}")
+        return _build_response(_choose_invalid_status(request), f"{where}: {first['msg']}")
 
     @app.exception_handler(HTTPException)
     async def known(request: Request, error: HTTPException) -> JSONResponse:
@@ -91,11 +99,21 @@ def install(app: FastAPI) -> None:
         return _build_response(HTTPStatus(error.status_code), str(error.detail), headers=headers)
 
 
+def _choose_invalid_status(request: Request) -> HTTPStatus:
+    """Return the status of an invalid request, which is 400 in OpenAI's API."""
+    is_chat = request.url.path.endswith(CHAT_PATH)
+    return HTTPStatus.BAD_REQUEST if is_chat else HTTPStatus.UNPROCESSABLE_ENTITY
+
+
 def _build_response(
-    status: HTTPStatus, detail: str, retry_after: int | None = None, headers: Mapping[str, str] | None = None
+    status: HTTPStatus,
+    detail: str,
+    retry_after: int | None = None,
+    headers: Mapping[str, str] | None = None,
+    code: str | None = None,
 ) -> JSONResponse:
     """Build a problem details response. `retry_after` is in seconds, and a 401 gets a Bearer challenge."""
-    problem = build_problem(status, detail)
+    problem = build_problem(status, detail, code)
     response_headers = dict(headers or {})
     if retry_after is not None:
         response_headers["Retry-After"] = str(retry_after)

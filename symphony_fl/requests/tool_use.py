@@ -10,6 +10,8 @@ import re
 from dataclasses import asdict, dataclass
 from typing import Any
 
+from symphony_fl.data.values import is_deeper
+
 MAX_TOOLS = 1024
 MAX_TOOL_BYTES = 768 << 10  # of all signatures, as JSON
 MAX_CALLS = 32  # of one message
@@ -185,14 +187,5 @@ def _check_json(value: Any, subject: str, limit: int) -> None:
         raise ToolUseError(f"{subject} must be JSON with finite numbers and valid Unicode") from None
     if size > limit:
         raise ToolUseError(f"{subject} have {size} bytes; the limit is {limit}")
-    if _is_deeper(value, MAX_DEPTH):
+    if is_deeper(value, MAX_DEPTH):
         raise ToolUseError(f"{subject} must be nested at most {MAX_DEPTH} levels deep")
-
-
-def _is_deeper(value: Any, levels: int) -> bool:
-    """Return whether lists and objects are nested more than `levels` deep."""
-    if isinstance(value, dict):
-        value = list(value.values())
-    if not isinstance(value, list | tuple):
-        return False
-    return levels == 0 or any(_is_deeper(item, levels - 1) for item in value)

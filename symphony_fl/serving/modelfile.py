@@ -23,6 +23,8 @@ from symphony_fl.serving.replies import select_skill
 from symphony_fl.serving.tools.export import has_native_tools, has_tools
 from symphony_fl.serving.tools.ollama import ToolTemplate, quote_text, translate_tools
 
+MIN_CONTEXT = 8192
+CONTEXT_EPISODES = 4  # an episode's token limit grows with the tools, and exceeds the length of their list
 _SLOT = "\ue000"  # a private-use character that stands for a message
 _TAG = re.compile(r"<[^<>\s]+>|\[/?[A-Z_]+\]")
 
@@ -73,7 +75,15 @@ def build_modelfile(recipe: Recipe, skill_name: str, report: Callable[[str], Non
     if len(list_input_columns(skill)) > 1 or getattr(skill, "reads_source", False):
         report("note: the run's prompts have several parts; the model card shows the text to send")
     settings = {"temperature": 0, "repeat_penalty": 1, "num_predict": recipe.learner.max_new_tokens}
+    if tools is not None:
+        settings["num_ctx"] = _choose_context(recipe)
     return "\n".join([*lines, *(f"PARAMETER {name} {value}" for name, value in settings.items()), ""])
+
+
+def _choose_context(recipe: Recipe) -> int:
+    """Return a context with room for the tools and a conversation. Ollama silently drops what exceeds its own."""
+    wanted = max(MIN_CONTEXT, CONTEXT_EPISODES * recipe.learner.max_new_tokens)
+    return min(wanted, load_text_model(recipe.model.name, recipe.model.revision).context or wanted)
 
 
 def _translate_tools(recipe: Recipe, system: str) -> ToolTemplate | None:

@@ -1,6 +1,7 @@
 """A user's tools, and the episodes in which a model calls them. The modules from `formats.py` on import torch.
 
 tool.py         a tool as a schema and a callable; functions.py, frameworks.py, servers/: its origins
+schemas.py      the validation and the unions of JSON Schema
 permissions.py  the owner's declarations, which decide where a tool may run
 toolkit.py      environments and tools, by TRL's `environment_factory` contract; arguments.py: those of `reset`
 loading.py      the members of the user's files; seeding.py: the random generators that they see

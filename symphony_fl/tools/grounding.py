@@ -10,9 +10,12 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from datetime import datetime
 from typing import Any, Protocol
 
 from symphony_fl.tools.evidence import NUMBER, Evidence, list_leaves, list_words
+from symphony_fl.tools.schemas import is_nullable, simplify_schema
 from symphony_fl.tools.tool import Arguments, Signature
 
 CERTAIN = 0.8  # probability of a value in other words
@@ -62,11 +65,13 @@ class CheckedCall:
             )
             self.is_inferred |= not is_offered
             if is_offered and (value not in (None, "") or name in self._required):
-                self._add(name, value, schemas.get(name, {}))
+                self._add(name, value, simplify_schema(schemas.get(name), value))
         for name in self._required:
             schema = schemas.get(name, {})
             if name not in self.arguments and "default" in schema:
                 self.arguments[name] = schema["default"]
+            elif name not in self.arguments and is_nullable(schema):
+                self.arguments[name] = None
             elif name not in written and schema.get("format") == "date":
                 self._add(name, _NO_DAY, schema)
         self.missing = [name for name in self._required if name not in self.arguments]
@@ -91,7 +96,14 @@ class CheckedCall:
                 value = _NO_DAY
             value = self._correct_number(self._correct_moment(name, value))
         if self._is_stated(name, value, schema):
-            self.arguments[name] = value
+            self.arguments[name] = self._correct_zone(value) if schema.get("format") == "date-time" else value
+
+    def _correct_zone(self, value: Any) -> Any:
+        """Return a time in this machine's zone instead of UTC, unless the conversation mentions that."""
+        if str(value).endswith("Z") and not re.search(r"(?i)\b(utc|gmt)\b|\dz\b", self._evidence.text):
+            with suppress(ValueError, OverflowError):
+                return datetime.fromisoformat(value[:-1]).astimezone().isoformat().replace("+00:00", "Z")
+        return value
 
     def _correct_moment(self, name: str, value: Any) -> Any:
         """Return a value with a date and a time that were mentioned, unless other arguments have taken them all."""

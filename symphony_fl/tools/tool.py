@@ -8,9 +8,11 @@ from dataclasses import dataclass
 from itertools import count
 from typing import Any
 
+from symphony_fl.data.values import is_deeper
 from symphony_fl.errors import LocalError
 from symphony_fl.learning.skills.base import SkillError
 from symphony_fl.tools.permissions import Access
+from symphony_fl.tools.schemas import compile_schema
 
 Signature = dict[str, Any]
 """A tool's JSON schema, with `name`, `description` and `parameters`."""
@@ -19,6 +21,7 @@ Arguments = dict[str, Any]
 
 NOT_EXECUTED = "ok"  # the result, in training, of a valid call that may not or cannot run
 MAX_SCHEMA_CHARACTERS = 65_536
+MAX_SCHEMA_DEPTH = 24  # of nested lists and objects
 MAX_SCHEMA_NODES = 2000  # with its references expanded
 _OMITTED = ("title", "$schema", "$id", "$defs", "definitions", "discriminator")  # they tell a model nothing
 _SUBSCHEMAS = ("items", "prefixItems", "additionalProperties", "anyOf", "oneOf", "allOf", "not")
@@ -30,6 +33,10 @@ class ToolkitError(LocalError, SkillError):
 
 class ServerError(Exception):
     """The server of a tool has stopped or does not answer."""
+
+
+class SessionExpired(ServerError):
+    """The server no longer knows the session, and has not executed the request."""
 
 
 @dataclass(frozen=True)
@@ -62,13 +69,12 @@ class Tool:
 
 def build_signature(name: str, description: str | None, schema: Mapping[str, Any]) -> Signature:
     """Return the signature that a model sees: without titles, and with references expanded. Raises ToolkitError."""
-    if len(json.dumps([description, schema], default=str)) > MAX_SCHEMA_CHARACTERS:
-        raise ToolkitError(
-            f"tool {name!r}: its schema exceeds {MAX_SCHEMA_CHARACTERS:,} characters; shorten it"
-        )
+    _check_size(name, description, schema)
     nodes = count()
 
     def expand(node: Any, entered: tuple[str, ...]) -> Any:
+        if len(entered) > MAX_SCHEMA_DEPTH:
+            raise ToolkitError(f"tool {name!r}: its references exceed {MAX_SCHEMA_DEPTH} levels; simplify it")
         if next(nodes) > MAX_SCHEMA_NODES:
             raise ToolkitError(f"tool {name!r}: its schema has over {MAX_SCHEMA_NODES:,} parts; simplify it")
         if isinstance(node, list):
@@ -88,6 +94,17 @@ def build_signature(name: str, description: str | None, schema: Mapping[str, Any
 
     parameters = {"type": "object", "properties": {}} | expand(schema, ())
     return {"name": name, "description": (description or "").strip(), "parameters": parameters}
+
+
+def _check_size(name: str, description: str | None, schema: Mapping[str, Any]) -> None:
+    if is_deeper(schema, MAX_SCHEMA_DEPTH):
+        raise ToolkitError(
+            f"tool {name!r}: its schema is nested over {MAX_SCHEMA_DEPTH} levels deep; simplify it"
+        )
+    if len(json.dumps([description, schema], default=str)) > MAX_SCHEMA_CHARACTERS:
+        raise ToolkitError(
+            f"tool {name!r}: its schema exceeds {MAX_SCHEMA_CHARACTERS:,} characters; shorten it"
+        )
 
 
 def _resolve_reference(name: str, schema: Mapping[str, Any], reference: str) -> dict[str, Any]:
@@ -111,16 +128,14 @@ def build_validator(name: str, schema: Mapping[str, Any]) -> Callable[[Arguments
 
     An optional argument that cannot be null is left out if it is. Unknown ones need `additionalProperties`.
     """
-    import jsonschema  # importing a submodule first can deadlock with Ray's import on another thread
-    from referencing import Registry
+    import jsonschema
 
-    kind = jsonschema.validators.validator_for(schema)
-    try:
-        kind.check_schema(dict(schema))
-    except jsonschema.SchemaError as error:
-        raise ToolkitError(f"tool {name!r}: is not a valid JSON Schema: {error.message:.200}") from None
+    _check_size(name, None, schema)
     is_closed = "properties" in schema and not schema.keys() & {"allOf", "anyOf", "oneOf", "$ref"}
-    validator = kind({"additionalProperties": not is_closed, **schema}, registry=Registry())
+    try:
+        validator = compile_schema({"additionalProperties": not is_closed, **schema})
+    except ValueError as error:
+        raise ToolkitError(f"tool {name!r}: is not a valid JSON Schema: {error!s:.200}") from None
 
     def validate(arguments: Arguments) -> Arguments:
         invalid = {error.path[0] for error in validator.iter_errors(arguments) if error.path}

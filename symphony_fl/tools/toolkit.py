@@ -44,7 +44,7 @@ from symphony_fl.tools.loading import (
 )
 from symphony_fl.tools.permissions import READ_ONLY, Access
 from symphony_fl.tools.seeding import call_seeded, restore_generators
-from symphony_fl.tools.servers.server import Session, load_servers
+from symphony_fl.tools.servers.server import Session, load_servers, separate_names
 from symphony_fl.tools.tool import Tool, ToolkitError
 from symphony_fl.tools.worker import TimeLimitError, Worker, get_worker, run_calls
 
@@ -83,6 +83,7 @@ class Toolkit:
         names = [server.name for server in self.servers]
         if len(set(names)) < len(names):
             raise ToolkitError(f"--tools: two servers are named {mode(names)!r}; rename one")
+        separate_names(self.servers)
         self._factories = load_factories(env) if env else {"": object}
         if env:  # by TRL's contract, `reset` discards all that an episode has done
             own = load_permissions("--env", env)

@@ -155,7 +155,7 @@ def test_seed_limits_match_the_openapi_description(ask, served, bound, step):
     limit = int(description["components"]["schemas"]["ChatRequest"]["properties"]["seed"]["anyOf"][0][bound])
     assert abs(limit) >= 1 << 62, "released programs may send seeds up to this size"
     assert len(ask(temperature=1, seed=limit).choices) == 1
-    with pytest.raises(openai.UnprocessableEntityError, match="seed"):
+    with pytest.raises(openai.BadRequestError, match="seed"):
         ask(temperature=1, seed=limit + step)
 
 
@@ -168,8 +168,8 @@ def test_seed_limits_match_the_openapi_description(ask, served, bound, step):
             400,
             "exceeds the model's context",
         ),
-        ({"messages": [{"role": "system", "content": "x" * 200_000}, *HELLO]}, 422, "history must"),
-        ({"temperature": 3}, 422, "temperature"),
+        ({"messages": [{"role": "system", "content": "x" * 200_000}, *HELLO]}, 400, "history must"),
+        ({"temperature": 3}, 400, "temperature"),
     ],
 )
 def test_errors_have_a_message(ask, stream, options, status, message):

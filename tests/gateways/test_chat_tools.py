@@ -194,32 +194,63 @@ def test_no_text_of_the_client_can_end_its_message(session):
 
 @ONE_FORMAT
 @pytest.mark.parametrize(
-    ("options", "status", "message"),
+    ("options", "message"),
     [
-        ({"tools": None}, 409, "send their definitions"),
-        ({"tools": None, "tool_choice": "required"}, 422, "no tools were sent"),
-        ({"tools": TOOLS * 2}, 422, "defined twice"),
-        ({"tools": TOOLS * 513}, 422, "1024"),
-        ({"tools": [define_tool("a b")]}, 422, "a name must"),
-        ({"tools": [define_tool("a", x="x" * 800_000)]}, 422, "the limit is 786432"),
-        ({"tools": [define_tool("a", x=json.loads("[" * 30 + "]" * 30))]}, 422, "24 levels"),
-        ({"tools": [define_tool("a-b"), define_tool("a_b")]}, 400, "no distinct name"),
-        ({"tool_choice": {"type": "function", "function": {"name": "x"}}}, 422, "not among"),
-        ({"messages": [result("a")]}, 422, "must follow"),
-        ({"messages": [called("a"), result("a")]}, 422, "first message"),
-        ({"messages": [USER, called("a"), result("b")]}, 422, "tool_call_id"),
-        ({"messages": [USER, called("a", "b"), result("a")]}, 422, "tool_call_id"),
-        ({"messages": [USER, called("a", "a"), result("a"), result("a")]}, 422, "own id"),
-        ({"messages": [USER, called("a", arguments="[]"), result("a")]}, 422, "JSON object"),
-        ({"messages": [USER, called("a", arguments='{"x": NaN}'), result("a")]}, 422, "finite"),
-        ({"messages": [USER, called("a"), result("a", "x" * 170_000)]}, 422, "the limit is 163840"),
-        ({"messages": [USER, called("a"), result("a", "x" * 3000)]}, 400, "context"),
+        ({"tools": None}, "send their definitions"),
+        ({"tools": None, "tool_choice": "required"}, "no tools were sent"),
+        ({"tools": TOOLS * 2}, "defined twice"),
+        ({"tools": TOOLS * 513}, "1024"),
+        ({"tools": [define_tool("a b")]}, "a name must"),
+        ({"tools": [define_tool("a", x="x" * 800_000)]}, "the limit is 786432"),
+        ({"tools": [define_tool("a", x=json.loads("[" * 30 + "]" * 30))]}, "24 levels"),
+        ({"tools": [define_tool("a-b"), define_tool("a_b")]}, "no distinct name"),
+        ({"tool_choice": {"type": "function", "function": {"name": "x"}}}, "not among"),
+        ({"messages": [result("a")]}, "must follow"),
+        ({"messages": [called("a"), result("a")]}, "first message"),
+        ({"messages": [USER, called("a"), result("b")]}, "tool_call_id"),
+        ({"messages": [USER, called("a", "b"), result("a")]}, "tool_call_id"),
+        ({"messages": [USER, called("a", "a"), result("a"), result("a")]}, "own id"),
+        ({"messages": [USER, called("a", arguments="[]"), result("a")]}, "JSON object"),
+        ({"messages": [USER, called("a", arguments='{"x": NaN}'), result("a")]}, "finite"),
+        ({"messages": [USER, called("a"), result("a", "x" * 170_000)]}, "the limit is 163840"),
+        ({"messages": [USER, called("a"), result("a", "x" * 3000)]}, "context"),
     ],
 )
-def test_invalid_requests_are_explained(session, options, status, message):
-    with pytest.raises(openai.APIStatusError, match=message) as caught:
+def test_invalid_requests_are_explained(session, options, message):
+    with pytest.raises(openai.BadRequestError, match=message):
         session.ask(**options)
-    assert caught.value.status_code == status
+
+
+@ONE_FORMAT
+@pytest.mark.parametrize(
+    ("options", "param", "code"),
+    [
+        ({"tools": None}, "tools", None),
+        ({"temperature": 3}, "temperature", None),
+        ({"tool_choice": {"type": "function", "function": {"name": "x"}}}, "tool_choice", None),
+        ({"messages": [USER, {"role": "assistant", "content": "Yes."}]}, "messages", None),
+        ({"messages": [{"role": "user", "content": "large " * 600}]}, "messages", "context_length_exceeded"),
+    ],
+)
+def test_an_error_has_openais_fields(session, options, param, code):
+    with pytest.raises(openai.BadRequestError) as caught:
+        session.ask(**options)
+    assert (caught.value.param, caught.value.code) == (param, code)
+
+
+def test_a_definition_with_references_gives_the_trained_prompt(session):
+    place = {"type": "string", "enum": ["desk"]}
+    plain = {"type": "object", "properties": {"place": place}}
+    own = {
+        "properties": {"place": {"$ref": "#/$defs/P"}},
+        "title": "Look",
+        "$defs": {"P": place | {"title": "P"}},
+    }
+    for parameters in (plain, own):
+        session.ask(
+            LOOK, tools=[{"type": "function", "function": {"name": "look", "parameters": parameters}}]
+        )
+    assert session.prompts[-1] == session.prompts[-2]
 
 
 @ONE_FORMAT
@@ -262,5 +293,5 @@ def test_a_classifier_warns_of_optional_tools_and_rejects_required_ones(tmp_path
         response = session.ask(Turn("a"))
         assert response.choices[0].message.content == "a"
         assert "'tools' was ignored" in response.model_extra["warnings"][0]
-        with pytest.raises(openai.ConflictError, match="can call tools"):
+        with pytest.raises(openai.BadRequestError, match="can call tools"):
             session.ask(tool_choice="required")

@@ -40,6 +40,9 @@ def test_every_answer_is_as_described(tmp_path: Path) -> None:
         @given(case=operation.as_strategy())
         @settings(max_examples=EXAMPLES, deadline=None, suppress_health_check=list(HealthCheck))
         def check(case: Any) -> None:
-            case.call_and_validate(headers=headers)
+            # OpenAI's API also answers 400 to a conflict between fields, which no schema expresses.
+            is_chat = case.operation.path.endswith("/chat/completions")
+            excluded = [schemathesis.checks.positive_data_acceptance] if is_chat else []
+            case.call_and_validate(headers=headers, excluded_checks=excluded)
 
         check()

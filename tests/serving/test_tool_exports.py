@@ -43,6 +43,8 @@ def test_a_native_format_is_exported_without_the_owners_code(tmp_path):
     modelfile = (tmp_path / "out/Modelfile-gguf").read_text()
     assert "if .ToolCalls }}<tool_call>\n{{ range" in modelfile  # where Ollama looks for the tag
     assert "<tools>" in modelfile and "<tool_response>" in modelfile
+    context = json.loads((tmp_path / "out/config.json").read_text())["max_position_embeddings"]
+    assert f"PARAMETER num_ctx {min(8192, context)}\n" in modelfile
     card = (tmp_path / "out/README.md").read_text()
     assert "llama-server -m model.gguf --jinja" in card and "`'Help'`" in card
 

@@ -11,6 +11,7 @@ from flwr.common.config import fuse_dicts, parse_config_args
 from loopback import Loopback
 
 from clients.client_app import app
+from clients.protocol.flower_config import split_values
 from strategies import node_count
 from strategies.roster import RosterError
 from strategies.run_config import KEYS, resolve_recipe
@@ -111,3 +112,11 @@ def test_an_empty_federation_is_an_error() -> None:
 def test_a_deployment_follows_num_partitions(partitions: object, agents: int) -> None:
     node_config = {} if partitions is None else {"num-partitions": partitions}
     assert resolve(nodes=1, node_config=node_config).agents == agents
+
+
+@pytest.mark.parametrize("item", ["sales, 2026/a.py", "task=sales, 2026/a.py", "sales, 2026/a.py:score"])
+def test_an_existing_path_keeps_its_comma(tmp_path, monkeypatch, item):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "sales, 2026").mkdir()
+    (tmp_path / "sales, 2026/a.py").touch()
+    assert split_values(f"b.py, {item},c.py") == ["b.py", item, "c.py"]

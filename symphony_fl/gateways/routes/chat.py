@@ -55,7 +55,7 @@ def model(name: str, caller: Requester, gateway: Gateway) -> Model:
     return Model(id=name, owned_by=gateway.access.did)
 
 
-@router.post("/chat/completions", response_model=None, responses=STREAMED | documented(HTTPStatus.CONFLICT))
+@router.post("/chat/completions", response_model=None, responses=STREAMED)
 async def complete(
     chat: ChatRequest, caller: Requester, gateway: Gateway
 ) -> dict[str, Any] | StreamingResponse:
@@ -63,7 +63,7 @@ async def complete(
     last = chat.messages[-1]
     if last.role != "tool" and (last.role != "user" or not last.text.strip()):
         raise Refused(
-            HTTPStatus.CONFLICT,
+            HTTPStatus.BAD_REQUEST,
             "messages: the last message must have the role 'user' and must not be empty, or be a tool's result",
         )
     name = chat.model or MODEL

@@ -79,8 +79,9 @@ def read_outcome(entry: Entry, n: int) -> Outcome:
         else format_question(view.question.text, view.question.choices)
     )
     if entry.state == FAILED and not answers:
-        is_rejected = TOO_LONG in text or BAD_TOOLS in text
-        raise Refused(HTTPStatus.BAD_REQUEST if is_rejected else HTTPStatus.SERVICE_UNAVAILABLE, text)
+        if TOO_LONG in text:
+            raise Refused(HTTPStatus.BAD_REQUEST, f"messages: {text}", code="context_length_exceeded")
+        raise Refused(HTTPStatus.BAD_REQUEST if BAD_TOOLS in text else HTTPStatus.SERVICE_UNAVAILABLE, text)
     needed = {index for step in view.steps for index in step.needs}
     elected = {step.elected for index, step in enumerate(view.steps) if index not in needed}
     results = [one for one in answers if one.id in elected and one.completions]

@@ -26,7 +26,7 @@ def build_tool_request(chat: ChatRequest, skill: str, agent: str, gateway: Parts
     if not chat.tools and not chat.depends_on_tools:
         if skills and all(needs_tools(get_skill(name)) for name in skills):
             raise Refused(
-                HTTPStatus.CONFLICT,
+                HTTPStatus.BAD_REQUEST,
                 "tools: this model works by calling tools, and the gateway runs none; send their definitions",
             )
         return None
@@ -42,7 +42,7 @@ def build_tool_request(chat: ChatRequest, skill: str, agent: str, gateway: Parts
             return Request(text, seconds=MAX_SECONDS, skill=chosen, agent=agent, chat=options)
     if chat.depends_on_tools:
         advice = f"set model to one of {', '.join(capable)}" if capable else NO_TOOLS
-        raise Refused(HTTPStatus.CONFLICT, f"tools: {advice}")
+        raise Refused(HTTPStatus.BAD_REQUEST, f"tools: {advice}")
     return None
 
 

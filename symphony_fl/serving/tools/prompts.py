@@ -21,6 +21,7 @@ from symphony_fl.tools.conversation import Conversation, encode_conversation
 from symphony_fl.tools.formats import Signature, ToolFormat, Turn, choose_tool_format
 from symphony_fl.tools.messages import Message, choose_today
 from symphony_fl.tools.retrieval import MAX_SHOWN
+from symphony_fl.tools.tool import ToolkitError, build_signature
 
 
 class RowFormat(ToolFormat):
@@ -52,7 +53,7 @@ def _build_episode(base: Base, form: TaskForm, skill: PromptAnswer, use: ToolUse
     first = next(index for index, message in enumerate(messages) if message.role == "user")
     messages[first] = Message("user", PromptAnswer.request(skill, messages[first].text).prompt)
     today = choose_today(messages) if skill.checks else None
-    tools = list(map(_complete_signature, use.offered))
+    tools = list(map(_render_signature, use.offered))
     if use.name and skill.checks and len(tools) > MAX_SHOWN:
         tools = [tool for tool in tools if tool["name"] == use.name]
     encode = partial(encode_conversation, base, form, today)
@@ -100,6 +101,15 @@ def _build_row_system(trained: str, use: ToolUse) -> str:
 
 def _flatten_turn(turn: Turn) -> str:
     return "\n".join(filter(None, [turn.text, format_calls(turn.calls)]))
+
+
+def _render_signature(sent: Signature) -> Signature:
+    """Return a definition as training shows it, with further fields such as Transformers' `return`."""
+    try:
+        signature = build_signature(sent["name"], sent.get("description"), sent.get("parameters", {}))
+    except ToolkitError as error:
+        raise ToolUseError(str(error)) from None
+    return signature | {key: value for key, value in sent.items() if key not in signature}
 
 
 def _complete_signature(signature: Signature) -> Signature:

@@ -12,7 +12,7 @@ writing.py          the writer's turns and values; checks.py: their faults
 writer_training.py  GRPO on the writer
 composer.py         whole dialogues; targets.py: their tokens to learn
 offers.py           the tools in a step's prompt; words.py: their similarity
-proposer.py         a round's tasks
+proposer.py         a round's tasks; weakness.py: the tools that get more of them
 judge.py            equal calls or equal effects
 starter/            model-written dialogues on other tools
 environments/       tools whose tasks come from rows or an environment; the modules above build on it

@@ -15,8 +15,8 @@ from symphony_fl.sources.tools.chains import Reference, is_failure
 from symphony_fl.sources.tools.results import is_error, list_fields
 from symphony_fl.sources.tools.survey import Survey
 from symphony_fl.sources.tools.trials import Trials
-from symphony_fl.sources.tools.values import simplify_schema
 from symphony_fl.storage.transcripts import parse_transcript
+from symphony_fl.tools.schemas import simplify_schema
 from symphony_fl.tools.short_calls import Call, parse_calls
 
 

@@ -3,21 +3,20 @@
 from __future__ import annotations
 
 import random
-import re
 from datetime import date, timedelta
 from functools import cache
 from typing import Any
 
 from symphony_fl.sources.tools.cues import spell_value
 from symphony_fl.sources.tools.starter.dialogues import read_corpus
-from symphony_fl.sources.tools.values import Schema
 from symphony_fl.tools.dates import find_dates, find_times
 from symphony_fl.tools.grounding import MOMENT
+from symphony_fl.tools.schemas import Schema, match_pattern
 
 FIRST_DAY = date(2020, 1, 1)
 DAYS = 3650
 ATTEMPTS = 12
-_SAMPLES = {"date": "2001-01-01", "time": "10:00:00", "date-time": "2001-01-01T10:00:00"}
+_SAMPLES = {"date": "2001-01-01", "time": "10:00:00", "date-time": "2001-01-01T10:00:00Z"}
 
 
 def draw_day(rng: random.Random) -> date:
@@ -28,9 +27,12 @@ def draw_day(rng: random.Random) -> date:
 def find_sample(schema: Schema) -> str:
     """Return a date or a time in the form that a schema prescribes; empty if it prescribes none."""
     pattern = schema.get("pattern")
-    if not pattern or re.search(pattern, "10"):
+    if not pattern or match_pattern(pattern, "10"):
         return _SAMPLES.get(schema.get("format", ""), "")
-    return next((one for one in ("10:00", *_SAMPLES.values()) if re.search(pattern, one)), "")
+    return next(
+        (one for one in ("10:00", *_SAMPLES.values(), "2001-01-01T10:00:00") if match_pattern(pattern, one)),
+        "",
+    )
 
 
 class Moments:
@@ -65,7 +67,7 @@ class Moments:
             if all(value > one for one in self._words if len(one) == len(value)):
                 break
         self.needs_date |= bool(day)
-        self._words[value] = f"{day_words} {time_words}".strip()
+        self._words[value] = f"{day_words} {time_words}{' UTC' * value.endswith('Z')}".strip()
         return value
 
     def _draw_date(self) -> tuple[str, str]:

@@ -13,7 +13,8 @@ from symphony_fl.sources.tools.cues import Cue, Fact
 from symphony_fl.sources.tools.moments import Moments
 from symphony_fl.sources.tools.survey import Survey
 from symphony_fl.sources.tools.trials import Trials
-from symphony_fl.sources.tools.values import Schema, list_properties, list_scalars
+from symphony_fl.sources.tools.values import build_text, list_properties, list_scalars, select_texts
+from symphony_fl.tools.schemas import Schema, is_nullable
 
 ATTEMPTS = 8  # at a successful call
 MAX_TURNS = 3
@@ -108,14 +109,16 @@ class Planner:
         ]
 
     def _draw_text(self, tool: str, name: str, schema: Schema) -> str | None:
-        known = [*self._survey.values.get((tool, name), ()), *self._stated.get((tool, name), ())]
-        written = () if (tool, name) in self._survey.closed else self._written.get((tool, name), ())
+        found = [*self._survey.values.get((tool, name), ()), *self._stated.get((tool, name), ())]
+        known = select_texts(found, schema)
+        is_closed = (tool, name) in self._survey.closed
+        written = () if is_closed else select_texts(self._written.get((tool, name), ()), schema)
         values = known if known and (not written or self._rng.random() < _P_KNOWN) else written
         value = self._rng.choice(values) if values else None
-        return self._moments.draw(schema, value) or value
+        return self._moments.draw(schema, value) or value or build_text(self._rng, schema)
 
     def _list_facts(self, tool: str, name: str, value: Any) -> list[Fact]:
-        schema = list_properties(self._signatures[tool]["parameters"]).get(name, {})
+        schema = self._signatures[tool]["parameters"]["properties"].get(name, {})
         return [
             Fact(key, item, self._moments.get_words(item), list_choices(item, one))
             for key, item, one in list_scalars(name, value, schema)
@@ -149,7 +152,9 @@ class Planner:
         required = [
             name
             for name in tool["parameters"].get("required", ())
-            if facts.get(name) and "default" not in schemas.get(name, {})
+            if facts.get(name)
+            and "default" not in schemas.get(name, {})
+            and not is_nullable(tool["parameters"]["properties"].get(name))
         ]
         if chain.references or not required or rng.random() >= self._incomplete:
             return Plan([Cue(tool, self._list_chain_facts(chain))], chain)

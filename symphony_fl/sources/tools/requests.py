@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Any
 
 from symphony_fl.data.columns import PROMPT_NAMES
@@ -57,24 +57,8 @@ def read_requests(source: RowSource, stamp: Stamp, toolkit: Toolkit, *, is_check
         )
     _check_calls(source.path, rows, toolkit)
     if is_checked:
-        _check_conversations(source.path, rows)
+        check_conversations(source.path, rows)
     return rows
-
-
-def check_examples(path: str, rows: RowSet, toolkit: Toolkit) -> None:
-    """Raise DataError for the first row that cannot be taught: a call is invalid, or a log lacks a result."""
-    tools = toolkit.signatures[""]
-    validators = {tool["name"]: build_validator(tool["name"], tool["parameters"]) for tool in tools}
-    for index, example in enumerate(rows.examples):
-        try:
-            read_today(example.columns)
-            read_messages([*example.messages, *get_demonstration(example.columns)[:-1]])
-            for call in find_calls(example.answers[0]) or ():
-                validators[call["name"]](call["arguments"])
-        except (RowError, ValueError) as error:
-            raise DataError(
-                f"{path}, {rows.examples.locate(index)}: {error}; correct or remove the row"
-            ) from None
 
 
 def _find_column(names: list[str], given: str, *usual: str) -> str:
@@ -95,8 +79,9 @@ def _format_answer(cell: Any, arguments: Any) -> str:
 
 
 def _check_calls(path: str, rows: RowSet, toolkit: Toolkit) -> None:
-    """Raise DataError for the first row with an unknown tool or argument."""
+    """Raise DataError for the first row with an unknown tool or argument, or an invalid value."""
     schemas = {tool["name"]: tool["parameters"] for tool in toolkit.signatures[""]}
+    find_validator = cache(lambda name: build_validator(name, schemas[name]))
     for index, example in enumerate(rows.examples):
         where = f"{path}, {rows.examples.locate(index)}"
         for call in find_calls(example.answers[0]) or ():
@@ -110,13 +95,21 @@ def _check_calls(path: str, rows: RowSet, toolkit: Toolkit) -> None:
                 raise DataError(
                     f"{where}: {call['name']} has no argument {min(unknown)!r:.80}; it has {known}"
                 )
+            try:
+                find_validator(call["name"])(call["arguments"])
+            except ValueError as error:
+                raise DataError(
+                    f"{where}: {call['name']}: {error!s:.400}; correct or remove the row"
+                ) from None
 
 
-def _check_conversations(path: str, rows: RowSet) -> None:
-    """Raise DataError for the first row with an invalid date or history."""
+def check_conversations(path: str, rows: RowSet, *, with_logs: bool = False) -> None:
+    """Raise DataError for the first row with an invalid date or history, which may include its logged turns."""
     for index, example in enumerate(rows.examples):
         try:
             read_today(example.columns)
-            read_messages(example.messages)
+            read_messages(
+                [*example.messages, *(get_demonstration(example.columns)[:-1] if with_logs else ())]
+            )
         except RowError as error:
             raise DataError(f"{path}, {rows.examples.locate(index)}: {error}") from None

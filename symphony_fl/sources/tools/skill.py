@@ -27,7 +27,7 @@ from symphony_fl.sources.tools.chains import Reference
 from symphony_fl.sources.tools.environments.limits import TOKEN_CHARACTERS
 from symphony_fl.sources.tools.environments.skill import GENERATED, EnvironmentSkill
 from symphony_fl.sources.tools.judge import Judge
-from symphony_fl.sources.tools.requests import check_examples, read_requests
+from symphony_fl.sources.tools.requests import check_conversations, read_requests
 from symphony_fl.sources.tools.starter.dialogues import Dialogue
 from symphony_fl.sources.tools.survey import Survey, survey_tools
 from symphony_fl.sources.tools.trials import Trials
@@ -186,7 +186,7 @@ class ToolSkill(EnvironmentSkill):
         """Return the rows of the user's examples, without calling a tool. Raises SkillError."""
         rows = self._load(self.questions, self.split, None, deduplicate=False)
         with self._naming_errors():
-            check_examples(self.questions, rows, self.load_toolkit())
+            check_conversations(self.questions, rows, with_logs=True)
         return rows
 
     def add_needed(self, tools: set[str]) -> set[str]:

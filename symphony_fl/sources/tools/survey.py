@@ -16,13 +16,14 @@ from symphony_fl.sources.tools.chains import Chain, ChainSampler, Link, Paramete
 from symphony_fl.sources.tools.results import is_error, list_fields, mask_arguments
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.sources.tools.values import (
-    Schema,
+    build_text,
     find_bounds,
     is_free_text,
     list_free_texts,
     list_properties,
 )
 from symphony_fl.sources.tools.words import list_stems, split_name
+from symphony_fl.tools.schemas import Schema
 
 MAX_CALLS = 4  # of a chain
 PASSES = 3  # over the tools, since one may need another's results
@@ -115,7 +116,7 @@ class _Surveyor:
 
         def draw_text(called: str, name: str, schema: Schema) -> str:
             values = texts.get(name) if called == tool else survey.values.get((called, name))
-            return self._rng.choice(values or [MADE_UP])
+            return self._rng.choice(values or [build_text(self._rng, schema) or MADE_UP])
 
         others = {parameter: link for parameter, link in survey.links.items() if parameter[0] != tool}
         own = {(tool, name): link for name, link in links.items()}

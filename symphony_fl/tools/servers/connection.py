@@ -15,24 +15,29 @@ from collections.abc import AsyncIterator, Coroutine
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import cache, partial
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
 import httpx2
 import psutil
+import urllib3
 from mcp import Client, MCPError, StdioServerParameters, stdio_client, types
 from mcp.client.streamable_http import streamable_http_client
 
 from symphony_fl.errors import printable
+from symphony_fl.tools.evidence import list_leaves
 from symphony_fl.tools.servers.cleanup import Cleanup
 from symphony_fl.tools.servers.secrets import Secrets
 from symphony_fl.tools.servers.settings import ServerSettings, expand_variables
-from symphony_fl.tools.tool import Arguments, ServerError
+from symphony_fl.tools.tool import Arguments, ServerError, SessionExpired
 
 START_SECONDS = 120.0  # `npx` and `uvx` may download the server first
 STOP_SECONDS = 10.0
 MAX_PAGES = 100  # of the list of tools
 MAX_RESULT_CHARACTERS = 1 << 20
+MAX_RETRIES = 5  # of a request that the server asks to repeat later
+COMPARED_VALUES = 200  # of a structured result, with its text
 STDERR_BYTES = 4096  # that are read for an error message
 SHOWN_CHARACTERS = 400
 _THREAD = "symphony-mcp"
@@ -50,6 +55,21 @@ def _get_loop() -> asyncio.AbstractEventLoop:
 
 
 os.register_at_fork(after_in_child=_get_loop.cache_clear)
+
+
+class _PatientClient(httpx2.AsyncClient):
+    """Repeats a request that the server has postponed. The caller's time limit includes the wait."""
+
+    async def send(self, request: httpx2.Request, **options: Any) -> httpx2.Response:
+        for attempt in range(MAX_RETRIES):
+            response = await super().send(request, **options)
+            delay = response.headers.get("Retry-After")
+            is_unavailable = delay and response.status_code == httpx2.codes.SERVICE_UNAVAILABLE
+            if not (is_unavailable or response.status_code == httpx2.codes.TOO_MANY_REQUESTS):
+                return response
+            await response.aclose()
+            await asyncio.sleep(urllib3.Retry().parse_retry_after(delay) if delay else 2**attempt)
+        return await super().send(request, **options)
 
 
 class Connection:
@@ -82,22 +102,23 @@ class Connection:
     def list_tools(self) -> list[dict[str, Any]]:
         """Return the server's declarations of its tools."""
         tools = []
-        cursor = None
+        cursors: list[str | None] = [None]
         for _ in range(MAX_PAGES):
-            page = self._request(self._client.list_tools(cursor=cursor), START_SECONDS)
+            page = self._request(self._client.list_tools(cursor=cursors[-1]), START_SECONDS)
             tools += [
                 self._secrets.mask(one.model_dump(by_alias=True, exclude_none=True)) for one in page.tools
             ]
-            if not (cursor := page.next_cursor):
+            if page.next_cursor in cursors:  # a cursor is opaque, so even an empty one is followed once
                 return tools
+            cursors.append(page.next_cursor)
         raise self._fail(f"lists more than {MAX_PAGES} pages of tools")
 
     def call(self, name: str, arguments: Arguments, seconds: float) -> str:
         """Return the text of a tool's result. Raises ValueError if the server reports that the call failed."""
         result = self._request(self._client.call_tool(name, arguments), seconds)
         text = "\n".join(map(_read_block, result.content))
-        if not text and result.structured_content is not None:
-            text = json.dumps(result.structured_content, ensure_ascii=False)
+        if result.structured_content is not None and not _has_values(text, result.structured_content):
+            text = f"{text}\n{json.dumps(result.structured_content, ensure_ascii=False)}".lstrip()
         if result.is_error:
             raise ValueError(self._clean(text))
         return self._clean(text)
@@ -121,7 +142,7 @@ class Connection:
                 if settings.url:
                     headers = {key: expand(value) for key, value in settings.headers.items()}
                     hooks = {"response": [self._note_status]}
-                    http = httpx2.AsyncClient(headers=headers, timeout=None, event_hooks=hooks)
+                    http = _PatientClient(headers=headers, timeout=None, event_hooks=hooks)
                     await stack.enter_async_context(http)
                     transport = streamable_http_client(expand(settings.url), http_client=http)
                 else:
@@ -164,6 +185,8 @@ class Connection:
             future.cancel()
             raise
         except Exception as error:
+            if self._status == httpx2.codes.NOT_FOUND:
+                raise SessionExpired(str(self._fail("has ended the session"))) from None
             is_closed = isinstance(error, MCPError) and error.code == types.CONNECTION_CLOSED
             if is_closed or self._status > httpx2.codes.BAD_REQUEST or not self.is_open:
                 raise self._fail(f"has stopped ({_describe_cause(error)})") from None
@@ -200,6 +223,18 @@ def _read_block(block: Any) -> str:
     """Return the text of a result's part, or a placeholder such as [image]."""
     content = getattr(block, "resource", block)
     return str(getattr(content, "text", getattr(content, "uri", f"[{block.type}]")))
+
+
+def _has_values(text: str, structured: Any) -> bool:
+    """Return whether a result's text repeats its structured content, as most servers' does."""
+    folded = text.casefold()
+    return bool(text) and all(
+        any(
+            spelling.casefold().strip('"') in folded
+            for spelling in (str(leaf), json.dumps(leaf), json.dumps(leaf, ensure_ascii=False))
+        )
+        for leaf in islice(list_leaves(structured), COMPARED_VALUES)
+    )
 
 
 def _describe_cause(error: BaseException) -> str:

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import hashlib
 import logging
+import re
 import shutil
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from fnmatch import fnmatchcase
 from functools import cached_property, partial
@@ -29,6 +31,7 @@ from symphony_fl.tools.servers.settings import FOLDER, ServerSettings, read_serv
 from symphony_fl.tools.tool import (
     Arguments,
     ServerError,
+    SessionExpired,
     Tool,
     ToolkitError,
     build_signature,
@@ -87,6 +90,7 @@ class Server:
     ----------
     signatures : of the tools that the model is offered.
     access : the permission of each tool, whether it is offered or not.
+    renamed : the new name of each tool that `qualify_names` has changed. Its declaration keeps the server's own.
     is_down : a start has failed in this batch, so no further one is tried.
     """
 
@@ -95,6 +99,7 @@ class Server:
         self.settings = settings
         self.label = f"{file.name}, server {name!r}"
         self.is_down = False
+        self.renamed: dict[str, str] = {}
         self._base = file.parent
         self._warned: set[str] = set()
         self._fresh: list[Instance] = []
@@ -112,6 +117,21 @@ class Server:
         self.validators = {one["name"]: build_validator(one["name"], one["inputSchema"]) for one in offered}
         self.signatures = [
             build_signature(one["name"], one.get("description"), one["inputSchema"]) for one in offered
+        ]
+
+    def qualify_names(self, names: Iterable[str]) -> None:
+        """Put the server's name before that of these tools."""
+        prefix = re.sub(r"\W", "_", self.name, flags=re.ASCII)
+        self.renamed = {name: f"{prefix}_{name}" for name in names}
+
+        def rekey[T](values: Mapping[str, T]) -> dict[str, T]:
+            return {self.renamed.get(name, name): one for name, one in values.items()}
+
+        self.declarations = rekey(self.declarations)
+        self.access = rekey(self.access)
+        self.validators = rekey(self.validators)
+        self.signatures = [
+            one | {"name": name} for one, name in zip(self.signatures, self.validators, strict=True)
         ]
 
     def open_session(self, row: Mapping[str, Any], seconds: float, *, is_request: bool) -> Session:
@@ -218,24 +238,34 @@ class Session:
     def call(self, name: str, /, **arguments: Any) -> str:
         """Execute an allowed tool. Raises ValueError if it fails or is not allowed, and ServerError."""
         server = self._server
+        name = server.renamed.get(name, name)  # a reward function names a tool as its server does
         if server.access.get(name, Access.NEVER) is Access.NEVER:
             raise ValueError(f'{name} was not executed, because "allow" does not name it')
         if server.is_down:
             raise ServerError("is not running")
-        resets = bool(server.settings.reset) and not self._is_request
+        own_name = server.declarations[name]["name"]
         try:
-            connection = self._connect()
-            with server.lock if resets else nullcontext():
-                if resets and not (server.settings.fresh and self._history):
-                    self._restore(connection)
-                result = self._attempt(connection, name, arguments)
+            try:
+                result = self._execute(own_name, arguments)
+            except SessionExpired:
+                result = self._execute(own_name, arguments)
         except ServerError as error:
             server.warn_once(f"{error}. The episode ends, and the next one connects again.")
             raise
-        self._history.append((name, arguments, str(result)))
+        self._history.append((own_name, arguments, str(result)))
         if isinstance(result, ValueError):
             raise result
         return result
+
+    def _execute(self, name: str, arguments: Arguments) -> str | ValueError:
+        """Return the result of a call in the episode's state."""
+        server = self._server
+        resets = bool(server.settings.reset) and not self._is_request
+        connection = self._connect()
+        with server.lock if resets else nullcontext():
+            if resets and not (server.settings.fresh and self._history):
+                self._restore(connection)
+            return self._attempt(connection, name, arguments)
 
     def _answer(self, name: str, arguments: Arguments) -> str:
         """Answer a call by the model."""
@@ -264,6 +294,19 @@ class Session:
         for name, arguments, result in self._history:
             if str(self._attempt(connection, name, arguments)) != result:
                 server.warn_once(f'{name} gave another result after the reset; if it draws ids, use "fresh"')
+
+
+def separate_names(servers: Sequence[Server]) -> None:
+    """Qualify the names that several servers have. A tool keeps its name if no other server offers one with it."""
+    offered = Counter(name for server in servers for name in server.validators)
+    declared = Counter(name for server in servers for name in server.declarations)
+    for server in servers:
+        server.qualify_names(
+            name
+            for name in server.declarations
+            if name != server.settings.reset
+            and (offered if name in server.validators else declared)[name] > 1
+        )
 
 
 def load_servers(entry: str) -> list[Server]:

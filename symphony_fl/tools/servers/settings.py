@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
+from dotenv import dotenv_values
 from pydantic import AliasChoices, BaseModel, ConfigDict, Field, ValidationError
 
 from symphony_fl.tools.functions import describe_validation
@@ -18,6 +19,7 @@ from symphony_fl.tools.tool import ToolkitError
 MAX_FILE_BYTES = 1 << 20
 FOLDER = "EPISODE_DIR"  # the variable that names an instance's temporary folder
 VARIABLE = re.compile(r"\$\{(?:env:)?([^{}]+?)(?::-([^{}]*))?\}")
+_EDITOR_FOLDERS = (".vscode", ".cursor")  # in a workspace
 _TRANSPORTS = ("", "stdio", "local", "http", "streamablehttp")
 _STRING = r'("(?:[^"\\]|\\.)*+")'
 _COMMENT = re.compile(_STRING + r"|//[^\n]*|/\*.*?(?:\*/|\Z)", re.DOTALL)
@@ -33,6 +35,7 @@ class ServerSettings(BaseModel):
     command: str = ""
     args: list[str] = Field([], repr=False)
     env: dict[str, str] = Field({}, repr=False)
+    env_file: str = Field("", validation_alias="envFile")
     cwd: str = "."
     url: str = Field("", validation_alias=AliasChoices("url", "serverUrl", "httpUrl"), repr=False)
     headers: dict[str, str] = Field({}, repr=False)
@@ -88,26 +91,61 @@ def read_servers(path: Path) -> dict[str, ServerSettings]:
         raise ToolkitError(
             f'--tools {path}: must have the form {{"mcpServers": {{NAME: {{"command": ...}}}}}}, or list tool schemas'
         )
+    variables = _list_editor_variables(path, content.get("inputs"))
     servers = {}
     for name, entry in entries.items():
         try:
-            settings = ServerSettings.model_validate(entry)
+            settings = ServerSettings.model_validate(_insert_variables(entry, variables))
         except ValidationError as error:
             raise ToolkitError(f"--tools {path}, server {name!r}: {describe_validation(error)}") from None
         if settings.disabled:
             continue
         if problem := next(_find_problems(settings, path.parent), ""):
             raise ToolkitError(f"--tools {path}, server {name!r}: {problem}")
+        if settings.env_file:
+            values = dotenv_values(path.parent / settings.env_file, encoding="utf-8-sig")
+            settings.env = {key: one for key, one in values.items() if one is not None} | settings.env
         servers[name] = settings
     if not servers:
         raise ToolkitError(f"--tools {path}: has no enabled server")
     return servers
 
 
+def _list_editor_variables(path: Path, inputs: Any) -> dict[str, str]:
+    """Return the variables that VS Code and Cursor define for a file, with the defaults of its `inputs`."""
+    folder = path.absolute().parent
+    workspace = folder.parent if folder.name in _EDITOR_FOLDERS else folder
+    defaults = {
+        f"input:{one.get('id')}": str(one["default"])
+        for one in (inputs if isinstance(inputs, list) else ())
+        if isinstance(one, dict) and "default" in one
+    }
+    return defaults | {
+        "workspaceFolder": str(workspace),
+        "workspaceFolderBasename": workspace.name,
+        "userHome": str(Path.home()),
+        "pathSeparator": os.sep,
+        "/": os.sep,
+    }
+
+
+def _insert_variables(value: Any, variables: Mapping[str, str]) -> Any:
+    """Return a JSON value with these variables replaced in its texts."""
+    if isinstance(value, dict):
+        return {key: _insert_variables(one, variables) for key, one in value.items()}
+    if isinstance(value, list):
+        return [_insert_variables(one, variables) for one in value]
+    if isinstance(value, str):
+        return VARIABLE.sub(lambda match: variables.get(match[1], match[0]), value)
+    return value
+
+
 def _find_problems(settings: ServerSettings, folder: Path) -> Iterator[str]:
     """Yield the reasons why a server cannot be used as written."""
     for key in settings.model_extra or ():
-        for known in get_close_matches(key.lower(), ServerSettings.model_fields, 1, 0.8):
+        for known in get_close_matches(
+            key.lower(), {*ServerSettings.model_fields, "envFile"} - {"env_file"}, 1, 0.8
+        ):
             yield f"unknown key {key!r}; did you mean {known!r}?"
     if re.sub(r"[-_]", "", settings.type.lower()) not in _TRANSPORTS:
         yield f"the type {settings.type!r} is not supported; use stdio, or the server's Streamable HTTP address"
@@ -117,6 +155,8 @@ def _find_problems(settings: ServerSettings, folder: Path) -> Iterator[str]:
         yield '"reset" erases the data, which is not "disposable"; remove one of them'
     if settings.url and settings.fresh:
         yield '"fresh" needs a "command"; for a running server, name a tool as "reset"'
+    if settings.env_file and (settings.url or not (folder / settings.env_file).is_file()):
+        yield '"envFile" needs a "command", and must name a file relative to this one'
     for key in ("args", "env", "files") if settings.url else ("headers",):
         if getattr(settings, key):
             yield f'"{key}" does not apply to this transport; remove it'
@@ -126,5 +166,7 @@ def _find_problems(settings: ServerSettings, folder: Path) -> Iterator[str]:
         yield f'"files" are copied to ${{{FOLDER}}}; name that in "args", "env" or "cwd"'
     for text in settings.list_texts():
         for match in VARIABLE.finditer(text):
-            if match[1] not in (FOLDER, *os.environ) and match[2] is None:
+            if match[1].startswith("input:"):
+                yield f'{match[0]} has no default in "inputs"; replace it by an environment variable, as ${{env:NAME}}'
+            elif match[1] not in (FOLDER, *os.environ) and match[2] is None:
                 yield f"the environment variable {match[1]} is not set"

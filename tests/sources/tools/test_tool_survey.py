@@ -15,10 +15,9 @@ from symphony_fl.sources.tools.plans import Planner
 from symphony_fl.sources.tools.results import list_fields
 from symphony_fl.sources.tools.survey import survey_tools
 from symphony_fl.sources.tools.trials import Trials
-from symphony_fl.sources.tools.values import draw_value
 from symphony_fl.tools.dates import find_dates, find_times
 from symphony_fl.tools.short_calls import parse_calls
-from symphony_fl.tools.tool import build_signature, build_validator
+from symphony_fl.tools.tool import build_signature
 from symphony_fl.tools.toolkit import load_toolkit
 
 TODAY = date(2024, 5, 6)
@@ -173,19 +172,6 @@ def test_offers_cover_all_tools_evenly_and_keep_similar_ones_together():
     assert set(map(len, offers)) == {OFFERED}
     assert Counter(name for offer in offers for name in offer) == dict.fromkeys(names, 10)
     assert sum(f"weigh{name[5:]}" in offer for offer in offers for name in offer if name[0] == "p") > 60
-
-
-def test_sampled_values_fit_their_schema():
-    properties = {
-        "level": {"type": "integer", "minimum": -9, "maximum": -3},
-        "share": {"type": ["null", "number"], "minimum": 0, "maximum": 1},
-        "tags": {"type": "array", "minItems": 3, "items": {"enum": ["a", "b"]}},
-        "owner": {"anyOf": [{"type": "null"}, {"properties": {"name": {}}, "required": ["name"]}]},
-    }
-    schema = {"type": "object", "properties": properties, "required": ["level"]}
-    drawn = [draw_value(random.Random(seed), "", schema, lambda name, _: name.upper()) for seed in range(50)]
-    assert list(map(build_validator("tool", schema), drawn)) == drawn
-    assert {"name": "NAME"} in [one.get("owner") for one in drawn]
 
 
 @pytest.mark.parametrize(
