@@ -369,7 +369,7 @@ class RequestsOptions(ComponentOptions):
     name: Literal["requests"] = "requests"
     summary: ClassVar[str] = "on: dialogues are written for sampled calls"
     bootstrap: int = option(
-        144,
+        192,
         "supervised steps that teach the writer, once per model; 0: the base model writes",
         low=0,
         high=10_000,

@@ -26,7 +26,7 @@ STEPS_PER_TOOLSET = 3
 WARMUP = 5  # steps
 UNDATED_SHARE = 0.3  # of the dialogues without a date in a call, for servers that do not add today's
 WRITER_ROWS = 16  # per step
-PLAIN_ROWS = 3, 7  # among those in the two halves of the training, whose end decides the style
+PLAIN_ROWS = 8, 13  # among those in the two halves of the training, whose end decides the style
 WEIGHTS = Weights(decision=2.0, name=1.0)
 FORM = TaskForm(chat=True)
 _DATE = re.compile(r"\d{4}-\d\d-\d\d")
