@@ -41,7 +41,7 @@ def compute_episode_losses(
 ) -> Iterator[torch.Tensor]:
     """Yield losses that sum to the weighted mean over the targets' tokens.
 
-    `chances` receives each row's probability of being sampled rightly.
+    `chances` receives the probability of each row's tokens after the first, which only decides whether it is a call.
     """
     base = gradient.policy.base
     prompts, ids, weights, margins = zip(*targets, strict=True)
@@ -60,7 +60,6 @@ def compute_episode_losses(
         avoided_BT = scores_BT.clamp(max=-1e-6)
         log_odds_BT = avoided_BT - (-avoided_BT.expm1()).log()
         if chances is not None:
-            rights_BT = scores_BT.where(own_BT > 0, -softplus(log_odds_BT)) * (own_BT != 0)
-            chances += rights_BT.sum(dim=1).exp().tolist()
+            chances += (scores_BT * (own_BT > 0))[:, 1:].sum(dim=1).exp().tolist()
         scores_BT = scores_BT.where(own_BT >= 0, softplus(log_odds_BT + margins_B1[selected]))
         yield -(scores_BT * own_BT).sum() / weights_BT.abs().sum()

@@ -1,6 +1,7 @@
-"""The tools in a training prompt. Reading a whole list would take most of a step, so a step offers only a few.
+"""The tools in a training prompt: all that are shown in use, in the same order.
 
-Each epoch divides the tools anew. Similar ones stay together, since the model must learn to tell those apart.
+A step that lacks one of two similar tools, or lists them in another order, mostly teaches a preference for one of
+them, which the next step reverses. So only a large catalogue is divided, anew in each epoch, with similar tools together.
 """
 
 from __future__ import annotations
@@ -10,17 +11,17 @@ from collections.abc import Callable, Iterator, Mapping
 from itertools import chain, count, islice
 
 from symphony_fl.sources.tools.words import list_similar
+from symphony_fl.tools.retrieval import MAX_SHOWN
 from symphony_fl.tools.tool import Signature
 
 OFFERED = 6  # tools, besides those that their chains need
-MAX_UNDIVIDED = 8
 NEIGHBOURS = 3  # of a tool, among which its partners are drawn
 
 
 def list_offers(
     tools: Mapping[str, Signature], add_needed: Callable[[set[str]], set[str]], steps: range, seed: str
 ) -> list[list[str]]:
-    """Return the tools that each of a run's `steps` offers, in random order."""
+    """Return the tools that each of a run's `steps` offers."""
     epochs = (_divide_tools(tools, add_needed, random.Random(f"{seed} {epoch}")) for epoch in count())
     return list(islice(chain.from_iterable(epochs), steps.start, steps.stop))
 
@@ -28,7 +29,7 @@ def list_offers(
 def _divide_tools(
     tools: Mapping[str, Signature], add_needed: Callable[[set[str]], set[str]], rng: random.Random
 ) -> Iterator[list[str]]:
-    size = len(tools) if len(tools) <= MAX_UNDIVIDED else OFFERED
+    size = len(tools) if len(tools) <= MAX_SHOWN else OFFERED
     waiting = rng.sample(list(tools), len(tools))
     while waiting:
         offer: set[str] = set()
@@ -40,4 +41,4 @@ def _divide_tools(
                 partners = [one for one in neighbours if one in waiting and one not in offer]
                 offer = add_needed(offer | {name, *partners[: size - len(offer) - 1]})
         waiting = [name for name in waiting if name not in offer]
-        yield rng.sample(sorted(offer), len(offer))
+        yield [name for name in tools if name in offer]

@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import logging
 import random
+from bisect import bisect
 from collections import Counter
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass
-from itertools import chain, cycle, islice
+from itertools import accumulate, chain, cycle, islice
 from typing import cast
 
 import numpy as np
@@ -131,9 +132,10 @@ class DialogueProposer:
         drawn = self.sampler.sample(CURRICULUM_DRAWS, round, 0) if self.sampler else ()
         draws = Counter([*offer, *(task.prompt for task in drawn)])
         weights = {name: draws[name] * self.weakness.weigh_tool(name) for name in offer}
-        shares = Counter(dict.fromkeys(offer, 0))
-        for _ in range(count):
-            shares[min(offer, key=lambda name: (shares[name] + 0.5) / weights[name])] += 1
+        # Systematic sampling gives each tool its share, rounded up or down at random.
+        ends = list(accumulate(weights.values()))
+        offset = composer.rng.random()
+        shares = Counter(offer[bisect(ends, (place + offset) / count * ends[-1])] for place in range(count))
         plans = [(name, composer.planner.draw(name, offer)) for name in shares.elements()]
         for name in sorted(
             {name for name, plan in plans if not plan} - {name for name, plan in plans if plan}

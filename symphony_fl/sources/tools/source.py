@@ -36,7 +36,7 @@ from symphony_fl.sources.tools.environments.source import (
     load_format,
 )
 from symphony_fl.sources.tools.environments.tasks import MAX_KINDS
-from symphony_fl.sources.tools.offers import MAX_UNDIVIDED, OFFERED
+from symphony_fl.sources.tools.offers import OFFERED
 from symphony_fl.sources.tools.skill import INCOMPLETE, UNSERVED, ToolSkill
 from symphony_fl.sources.tools.starter.adapter import StarterAdapter, count_steps
 from symphony_fl.sources.tools.starter.location import STARTER, WRITER
@@ -97,7 +97,7 @@ class Tools(Environments):
     layer_share = 0.65  # the last third alone often fails to tell similar tools apart
     min_steps = 0
     agents = 1
-    rounds = 12
+    rounds = 10
 
     def detect(self, paths: Sequence[str], options: Values) -> bool:
         return bool(options.get("tools")) and not (paths or options.get("env"))
@@ -290,7 +290,7 @@ class Tools(Environments):
     def adjust_costs(self, recipe: Recipe, costs: Costs) -> Costs:
         skill = _build_skill(recipe)
         shown = len(skill.tool_names) if len(skill.tool_names) <= MAX_SHOWN or not skill.checks else RETRIEVED
-        offered = len(skill.own_tools) if len(skill.own_tools) <= MAX_UNDIVIDED else OFFERED
+        offered = len(skill.own_tools) if len(skill.own_tools) <= MAX_SHOWN else OFFERED
         return costs._replace(
             prefix=costs.prefix * offered / shown,
             prompt=REQUEST_TOKENS + CALL_TOKENS,

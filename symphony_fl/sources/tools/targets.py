@@ -31,7 +31,7 @@ class Weights(NamedTuple):
     name: float
 
 
-SELF_PLAY = Weights(1.0, 3.0)  # the starter knows when to call, but not which of these tools
+SELF_PLAY = Weights(0.3, 3.0)  # the starter knows when to call, but not which of these tools
 
 
 def encode_targets(

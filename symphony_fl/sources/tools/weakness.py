@@ -10,8 +10,8 @@ from collections.abc import Iterable, Sequence
 import numpy as np
 
 DISCOUNT = 0.5  # per round
-PRIOR = 1.0  # dialogues, which count as failed, so that a new tool starts with a large share
-FLOOR = 0.1  # of a mastered tool's weight, relative to that of one that always fails
+PRIOR = 0.5  # dialogues, which count as failed, so that a new tool starts with a large share
+FLOOR = 0.25  # of a mastered tool's weight, relative to that of one that always fails
 
 
 class Weakness:
@@ -36,4 +36,4 @@ class Weakness:
     def weigh_tool(self, tool: str) -> float:
         """Return a tool's relative share of the dialogues."""
         failures, dialogues = self.counts[:, self._columns[tool]] + PRIOR
-        return FLOOR + (1 - FLOOR) * float(failures / dialogues) ** 2
+        return FLOOR + (1 - FLOOR) * float(failures / dialogues)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import random
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from itertools import batched, combinations
@@ -48,9 +48,9 @@ TOP_P = 0.85  # rarer tokens often derail a turn
 VALUE_TEMPERATURE = 0.9
 TURN_TOKENS = 32  # besides the values
 VALUE_TOKENS = 28
-VALUE_LISTS = 2  # per parameter
+TOOLS_PER_LIST = 3  # of values for a parameter that they share
 EXAMPLES = 8  # in the prompt of a model that was not trained as a writer
-SCORED_ROWS = 32
+SCORED_ROWS = 24  # few enough to be read as one tree
 RIVALS = 2  # tools or choices against which a turn is compared
 MAX_CHOICES = 4  # of a missing value, which a turn must not imply
 LEAD = 1.5  # of a turn's log-probability over that for a similar tool or another choice
@@ -86,14 +86,18 @@ class Writer:
             for name, schema in list_free_texts(tool["name"], tool["parameters"])
             if not find_sample(schema)
         }
-        rows = list(prompts) * VALUE_LISTS
+        users = defaultdict(list)
+        for parameter in rng.sample(list(prompts), len(prompts)):
+            users[parameter[1]].append(parameter)
+        rows = [one for own in users.values() for one in own[::TOOLS_PER_LIST]]
         texts = self._complete([(prompts[one], "\n") for one in rows], VALUE_TOKENS, VALUE_TEMPERATURE, rng)
         values: dict[str, dict[str, None]] = defaultdict(dict)
         for (_, name), (text, has_ended) in zip(rows, texts, strict=True):
-            for value in map(str.strip, text.split(SEPARATOR.strip())[: None if has_ended else -1]):
+            for item in text.split(SEPARATOR.strip())[: None if has_ended else -1]:
+                value = item.strip().strip('"')
                 if value.isprintable() and list_words(value) not in ([], split_name(name)):
                     values[name][value] = None
-        return {(tool, name): list(values[name]) for tool, name in prompts}
+        return {(tool, name): _drop_stray_moments(values[name]) for tool, name in prompts}
 
     def write_turns(
         self,
@@ -149,17 +153,16 @@ class Writer:
     def _score(self, pairs: Sequence[tuple[Cue, Wording]]) -> list[float]:
         """Return the log-probability of each wording for its cue."""
         base = self.policy.base
+        texts = [(self._add_examples(cue.format_prompt()), one.format_completion()) for cue, one in pairs]
+        distinct = sorted(set(texts))  # neighbours share the start of their prompts
         scores: list[float] = []
         with torch.no_grad(), self.policy.holding(self.get_vector()):
             forward = self.policy.forward(train=False)
-            for some in batched(pairs, SCORED_ROWS, strict=False):
-                texts = [
-                    (Prompt(self._add_examples(cue.format_prompt()), ("\n",)), wording.format_completion())
-                    for cue, wording in some
-                ]
-                for part in encoded(base.tokenizer, texts, base.device).split(forward, "score"):
+            for some in batched(distinct, SCORED_ROWS, strict=False):
+                rows = [(Prompt(prompt, ("\n",)), completion) for prompt, completion in some]
+                for part in encoded(base.tokenizer, rows, base.device).split(forward, "score"):
                     scores += part.logprobs(forward, packs_short=True).sum(dim=1).tolist()
-        return scores
+        return list(map(dict(zip(distinct, scores, strict=True)).__getitem__, texts))
 
     def _complete(
         self, prompts: Sequence[tuple[str, Stop]], limit: int, temperature: float, rng: random.Random
@@ -197,6 +200,12 @@ def check_wording(cue: Cue, completion: str, others: Sequence[str]) -> Attempt:
     question, _, text = completion.rpartition(USER.strip())
     wording = Wording(text.strip(), question.strip() if cue.is_answer else "")
     return Attempt(cue, wording, find_fault(wording, cue, others))
+
+
+def _drop_stray_moments(values: Collection[str]) -> list[str]:
+    """Return the values without dates and times, unless most are such."""
+    others = [one for one in values if not MOMENT.fullmatch(one)]
+    return others if 2 * len(others) >= len(values) else [one for one in values if one not in others]
 
 
 def _choose_stop(cue: Cue) -> Stop:

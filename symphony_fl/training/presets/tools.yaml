@@ -61,10 +61,10 @@ requests:
   values:
     selfplay.name: requests
     learner.steps: 2
-    learner.supervised: 16
-    learner.learning_rate: 0.0018
+    learner.supervised: 24
+    learner.learning_rate: 0.00073
     learner.warmup: 2
-  reason: Each pass reads the tools' schemas, so steps are large.
+  reason: Each pass reads the tools' schemas, so a step has many dialogues. Longer updates overshoot the starter.
 
 unsampled:
   when: Tools without rows, unless you change an option of GRPO or of the reward

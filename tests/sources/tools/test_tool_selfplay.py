@@ -121,6 +121,21 @@ def test_the_shared_reward_moves_dialogues_to_a_weak_tool(model, tmp_path):
     assert steered > 2 * even > 0
 
 
+def test_a_weak_tool_gets_more_dialogues_after_a_resume(model, tmp_path):
+    tools = save_schemas(tmp_path, [RING, {"name": "mute"}])
+    recipe = plan_episodes(
+        model, [], "tasks.rows.writer=", "tasks.held_out=2", "learner.prompts=0", tools=tools
+    )
+    learner = build_learner(recipe, tmp_path)
+    taught = learner.improve(1, 1).taught
+    assert learner.proposer.weakness.counts[1].sum() == sum(bool(task.example.tool) for task, _ in taught) > 0
+    learner.proposer.weakness.record_round([("ring", 1.0), ("mute", 0.0)] * 500)
+    resumed = build_learner(recipe, tmp_path)
+    resumed.load_state(learner.state())
+    counts = Counter(task.example.tool for task in resumed.proposer.propose(resumed.gradient, 2, Meter())[0])
+    assert counts["mute"] > 2 * counts["ring"] > 0
+
+
 @pytest.mark.parametrize(("writer", "is_written"), [("self", True), ("", False), ("{}", True)])
 def test_each_writer_fills_the_round_repeatably(model, tmp_path, writer, is_written):
     (test := tmp_path / "test.csv").write_text("request,tool\nChime!,ring\n")

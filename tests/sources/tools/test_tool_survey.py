@@ -16,6 +16,7 @@ from symphony_fl.sources.tools.results import list_fields
 from symphony_fl.sources.tools.survey import survey_tools
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.tools.dates import find_dates, find_times
+from symphony_fl.tools.retrieval import MAX_SHOWN
 from symphony_fl.tools.short_calls import parse_calls
 from symphony_fl.tools.tool import build_signature
 from symphony_fl.tools.toolkit import load_toolkit
@@ -170,6 +171,10 @@ def test_offers_cover_all_tools_evenly_and_keep_similar_ones_together():
     offers = list_offers(tools, set, range(30), "seed")
     assert list_offers(tools, set, range(7, 9), "seed") == offers[7:9]
     assert set(map(len, offers)) == {OFFERED}
+    assert all(offer == sorted(offer, key=names.index) for offer in offers)
+    assert (
+        list_offers(dict(list(tools.items())[:MAX_SHOWN]), set, range(2), "seed") == [names[:MAX_SHOWN]] * 2
+    )
     assert Counter(name for offer in offers for name in offer) == dict.fromkeys(names, 10)
     assert sum(f"weigh{name[5:]}" in offer for offer in offers for name in offer if name[0] == "p") > 60
 

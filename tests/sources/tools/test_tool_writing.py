@@ -89,6 +89,15 @@ def test_a_writer_without_preferences_keeps_only_turns_without_a_rival(tmp_path,
     assert attempt.fault == fault
 
 
+@pytest.mark.parametrize(("missing", "fault"), [("hours", ""), ("state", "ambiguous")])
+def test_a_turn_must_not_imply_a_choice_that_it_leaves_out(tmp_path, missing, fault):
+    model = save_chat_model(tmp_path, "smollm2", says=[" yes"])
+    policy = get_policy(model, "none", "float32", "cpu", "lora", 4, 8.0, "all-linear")
+    attempt = Attempt(Cue(DOOR, [ATTIC], [missing]), Wording("close the attic"), "")
+    writer = Writer(policy, np.zeros_like(policy.get()))
+    assert writer.reject_unclear([attempt], {"set_door": DOOR})[0].fault == fault
+
+
 def test_the_writer_leaves_the_solver_as_it_was(policy):
     before = policy.get()
     values = Writer(policy, None).write_values([DOOR], random.Random(0))
@@ -132,4 +141,4 @@ def test_the_loss_weighs_targets_and_avoided_tokens(policy):
     expected = (-2 * first[1, 7].log() - first[2, 8].log() + 3 * avoided) / 6
     torch.testing.assert_close(loss, expected)
     torch.testing.assert_close(*(torch.autograd.grad(one, policy.parameters()) for one in (loss, expected)))
-    assert chances == pytest.approx([(first[1, 7] * first[2, 8]).item(), 1 - second[2, 7].item()], rel=1e-3)
+    assert chances == pytest.approx([first[2, 8].item(), 1], rel=1e-3)
