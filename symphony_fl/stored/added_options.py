@@ -110,7 +110,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
     TreeOptions: {"match_rate": False},
     FedAvgOptions: {"dtype": "float32"},
     SelfPlayOptions: {"bootstrap_change": 0.0},
-    RequestsOptions: {"bootstrap": 144, "fraction": 0.5},
+    RequestsOptions: {"bootstrap": 192, "fraction": 0.5},
     CellsOptions: {"agreement": 0.5},
     LimitOptions: {"threads": 0, "memory": "auto", "minutes": 0.0, "divergence": "continue"},
     TrackingOptions: {"completions": 0, "checkpoints": 0},

@@ -1,7 +1,8 @@
 """The tools in a training prompt: all that are shown in use, in the same order.
 
 A step that lacks one of two similar tools, or lists them in another order, mostly teaches a preference for one of
-them, which the next step reverses. So only a large catalogue is divided, anew in each epoch, with similar tools together.
+them, which the next step reverses. So only a large catalogue is divided, anew in each epoch, and its similar tools
+stay together.
 """
 
 from __future__ import annotations

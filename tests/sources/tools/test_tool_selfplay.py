@@ -173,7 +173,7 @@ def test_a_trained_writer_is_part_of_the_learners_state(model, tmp_path, monkeyp
 def test_examples_fill_half_of_a_step_and_seed_values(model, tmp_path):
     lines = [f'Pull rope {n}.,ring,"{{""bell"": ""Tenor""}}"' for n in range(20)]
     (examples := tmp_path / "own.csv").write_text("\n".join(["request,tool,arguments", *lines]))
-    (test := tmp_path / "test.csv").write_text("request,tool\nPull rope 3.,ring\n")
+    (test := tmp_path / "test.csv").write_text(f"request,tool,arguments\n{lines[3]}\n")
     schema = {"type": "object", "properties": {"bell": {"type": "string"}}, "required": ["bell"]}
     rows = {
         "tools": save_schemas(tmp_path, RING | {"parameters": schema}),
@@ -199,7 +199,7 @@ def test_examples_fill_half_of_a_step_and_seed_values(model, tmp_path):
 )
 def test_an_example_that_cannot_be_taught_is_named(model, tmp_path, row, problem):
     (file := tmp_path / "own.jsonl").write_text(json.dumps(row))
-    with pytest.raises(RecipeError, match=f"own.jsonl, row 1: {problem}"):
+    with pytest.raises(RecipeError, match=f"own.jsonl, row 1: (add_chairs: )?{problem}"):
         preflight(plan_episodes(model, [], tools=[LIBRARY], questions=str(file)), print, local=True)
 
 
