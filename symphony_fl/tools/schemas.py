@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from datetime import datetime, time
 from functools import cache
 from itertools import chain, islice
@@ -42,7 +42,7 @@ def compile_schema(schema: Schema) -> Validator:
     drafts = jsonschema.Draft202012Validator, jsonschema.Draft7Validator, jsonschema.Draft4Validator
     errors = []
     for draft in drafts:
-        kind = jsonschema.validators.validator_for(schema, default=draft)
+        kind: Any = jsonschema.validators.validator_for(schema, default=draft)
         try:
             kind.check_schema(dict(schema), format_checker=_build_format_checker())
         except jsonschema.SchemaError as error:
@@ -121,14 +121,14 @@ def _split_types(schema: dict[str, Any], default: str) -> list[dict[str, Any]]:
 
 
 @cache
-def _extend_draft(draft: Any) -> Any:
+def _extend_draft(draft: Any) -> Callable[..., Validator]:
     import jsonschema
 
     def check_pattern(validator: Validator, pattern: str, value: Any, schema: Schema) -> Iterator[Exception]:
         if isinstance(value, str) and not match_pattern(pattern, value):
             yield jsonschema.ValidationError(f"{value!r} does not match {pattern!r}")
 
-    return jsonschema.validators.extend(draft, {"pattern": check_pattern})  # type: ignore[no-untyped-call]
+    return jsonschema.validators.extend(draft, {"pattern": check_pattern})  # type: ignore[no-untyped-call,no-any-return]
 
 
 @cache

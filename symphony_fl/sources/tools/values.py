@@ -69,8 +69,8 @@ def select_texts(texts: Sequence[str], schema: Schema) -> Sequence[str]:
 
 def build_text(rng: random.Random, schema: Schema) -> str | None:
     """Return a text from a schema's format or pattern; None if it has neither, or the pattern says too little."""
-    pattern = _FORMATS.get(schema.get("format", ""), schema.get("pattern", ""))
-    counts = math.prod(max(1, int(one)) for one in re.findall(r"(\d{1,9}),?\}", pattern))
+    pattern: str = _FORMATS.get(schema.get("format", "")) or schema.get("pattern", "")
+    counts = math.prod(int(one) or 1 for one in re.findall(r"(\d{1,9}),?\}", pattern))
     repeats = MAX_REPEATS ** min(pattern.count(")+") + pattern.count(")*"), MAX_REPEATS)
     # The library draws from a negated class in an order that differs between processes.
     if not pattern or re.search(r"\[\^|\\W", pattern) or counts * repeats > MAX_COUNTS:
@@ -160,7 +160,7 @@ def _draw_object(rng: random.Random, schema: Schema, draw_text: DrawText) -> dic
     """Return the required properties, and some others that differ from their defaults."""
     properties = schema.get("properties", {})
     required = schema.get("required", ())
-    values = {}
+    values: dict[str, Any] = {}
     for name, one in properties.items():
         if name in required and is_nullable(one) and (_is_opaque(one) or rng.random() < _P_NULL):
             values[name] = None
