@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 from symphony_fl.sources.tools.results import Field, is_error, list_fields, mask_arguments
 from symphony_fl.sources.tools.trials import Trials
-from symphony_fl.sources.tools.values import Schema, draw_value, list_properties
+from symphony_fl.sources.tools.values import draw_value, list_properties
 from symphony_fl.tools.schemas import Schema
 from symphony_fl.tools.short_calls import Call
 
