@@ -23,6 +23,8 @@ def list_offers(
     tools: Mapping[str, Signature], add_needed: Callable[[set[str]], set[str]], steps: range, seed: str
 ) -> list[list[str]]:
     """Return the tools that each of a run's `steps` offers."""
+    if len(tools) <= MAX_SHOWN:
+        return [list(tools) for _ in steps]
     epochs = (_divide_tools(tools, add_needed, random.Random(f"{seed} {epoch}")) for epoch in count())
     return list(islice(chain.from_iterable(epochs), steps.start, steps.stop))
 
@@ -30,16 +32,15 @@ def list_offers(
 def _divide_tools(
     tools: Mapping[str, Signature], add_needed: Callable[[set[str]], set[str]], rng: random.Random
 ) -> Iterator[list[str]]:
-    size = len(tools) if len(tools) <= MAX_SHOWN else OFFERED
     waiting = rng.sample(list(tools), len(tools))
     while waiting:
         offer: set[str] = set()
-        for name in [*waiting, *rng.sample(list(tools), size)]:
-            if len(offer) >= size:
+        for name in [*waiting, *rng.sample(list(tools), OFFERED)]:
+            if len(offer) >= OFFERED:
                 break
             if name not in offer:
                 neighbours = list_similar(name, tools)[: rng.randint(1, NEIGHBOURS)]
                 partners = [one for one in neighbours if one in waiting and one not in offer]
-                offer = add_needed(offer | {name, *partners[: size - len(offer) - 1]})
+                offer = add_needed(offer | {name, *partners[: OFFERED - len(offer) - 1]})
         waiting = [name for name in waiting if name not in offer]
         yield [name for name in tools if name in offer]

@@ -1,6 +1,6 @@
 """A round's tasks: calls first, their wording afterwards (eq. 5 and 6).
 
-Each step offers a few tools. Its dialogues are the user's examples for those, written ones, and requests that none of
+A step's dialogues are the user's examples for the tools that it offers, written ones, and requests that none of
 them serves. More of the written ones go to the tools on which the model is weak, and with GRPO, to those on which the
 network's shared reward is low. Calls before requests: Zhou et al., "ToolGrad", arXiv 2508.04086.
 """
@@ -168,9 +168,8 @@ class DialogueLearner(grpo.GRPO):
             {name: one for name, one in state.items() if not name.startswith((_WRITER, _WEAKNESS))}
         )
         weakness = self.proposer.weakness
-        if (
-            _WEAKNESS in state and state[_WEAKNESS].shape == weakness.counts.shape
-        ):  # a server's tools can change
+        # A server's tools can change before a run resumes.
+        if _WEAKNESS in state and state[_WEAKNESS].shape == weakness.counts.shape:
             weakness.counts = state[_WEAKNESS]
         if trainer := self.proposer.trainer:
             trainer.state = {

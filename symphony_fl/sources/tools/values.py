@@ -6,6 +6,7 @@ import math
 import random
 import re
 from collections.abc import Callable, Iterator, Sequence
+from functools import lru_cache
 from typing import Any
 
 from rstr.xeger import Xeger
@@ -63,8 +64,13 @@ def list_free_texts(name: str, schema: Schema) -> Iterator[tuple[str, Schema]]:
 
 def select_texts(texts: Sequence[str], schema: Schema) -> Sequence[str]:
     """Return the texts that have a schema's pattern, format and length."""
-    rules = {key: schema[key] for key in _TEXT_KEYWORDS if key in schema}
-    return list(filter(compile_schema(rules).is_valid, texts)) if rules else texts
+    rules = tuple((key, schema[key]) for key in _TEXT_KEYWORDS if key in schema)
+    return list(filter(_compile_rules(rules), texts)) if rules else texts
+
+
+@lru_cache(maxsize=1024)
+def _compile_rules(rules: tuple[tuple[str, Any], ...]) -> Callable[[str], bool]:
+    return compile_schema(dict(rules)).is_valid
 
 
 def build_text(rng: random.Random, schema: Schema) -> str | None:
