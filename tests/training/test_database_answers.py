@@ -234,14 +234,14 @@ def test_no_password_reaches_a_message_or_a_file(url, chat_model, tmp_path, caps
     ]
     for words in ([url.replace("made", "wrong")], [url, "--test", url], [url.replace("postgresql", "mysql")]):
         assert main(["train", *words, *options, "--dry-run"]) == 2
-    assert "Qx7" not in (errors := str(capsys.readouterr())) and "authentication failed" in errors
+    assert "Qx7vK2pLm9" not in (errors := str(capsys.readouterr())) and "authentication failed" in errors
     os.environ.pop(name_password_variable(stored := take_password(url), "password"))
     command = [Path(sys.executable).with_name("symphony"), "train", url, *options, *QUICK]
     done = subprocess.run(command, capture_output=True, timeout=600)
     assert done.returncode == 0, done.stderr
     files = [file for root in (tmp_path, Path(os.environ["SYMPHONY_HOME"])) for file in root.rglob("*")]
-    assert b"Qx7" not in done.stdout + done.stderr
-    assert not [file for file in files if file.is_file() and b"Qx7" in file.read_bytes()]
+    assert b"Qx7vK2pLm9" not in done.stdout + done.stderr
+    assert not [file for file in files if file.is_file() and b"Qx7vK2pLm9" in file.read_bytes()]
     with pytest.raises(DataError, match="PGPASSWORD"):
         run_query(load_schema(stored), "SELECT 1")
     assert sf.load(tmp_path / "run", database=url).skill.run_answer("SELECT * FROM visits").rows == [(7,)]

@@ -202,7 +202,8 @@ def test_any_schema_is_read_or_rejected() -> None:
     outcomes: Counter[str] = Counter()
 
     @given(st.text(max_size=60) | pieces)
-    @example("a(x int); b(y text, z real)")
+    @example("a(w text, x int); b(y text, z real)")
+    @example("a(x int)")
     def read(text: str) -> None:
         try:
             tables = parse_schema(text)

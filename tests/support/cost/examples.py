@@ -9,11 +9,14 @@ from __future__ import annotations
 import os
 
 from hypothesis import settings
+from hypothesis.internal.conjecture import providers
 
 THOROUGH = os.environ.get("SYMPHONY_TESTS", "fast") == "thorough"
 FAST = 20  # where a test does not ask for fewer
 USUAL = 100
 
+# Hypothesis also draws the literals of the modules imported so far, which depend on the tests that a worker ran before.
+providers._get_local_constants = lambda: providers._local_constants
 settings.register_profile("fast", deadline=None, derandomize=True, max_examples=FAST)
 settings.register_profile("thorough", deadline=None, derandomize=True, max_examples=USUAL)
 settings.load_profile("thorough" if THOROUGH else "fast")

@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 import pytest
 
-PASSWORD = "made-up/Qx7@z"
+PASSWORD = "made-up/Qx7vK2pLm9@z"
 
 
 @contextmanager
