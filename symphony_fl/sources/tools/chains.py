@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, NamedTuple
 
-from symphony_fl.sources.tools.results import Field, is_error, list_fields, mask_arguments
+from symphony_fl.sources.tools.results import Field, is_data, is_error, list_fields, mask_arguments
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.sources.tools.values import draw_value, list_properties
 from symphony_fl.tools.schemas import Schema
@@ -44,27 +44,35 @@ class Reference(NamedTuple):
 
 @dataclass
 class Chain:
-    """Calls with their results. Only a successful one is complete."""
+    """Calls with their results. Only a successful one is complete. `has_effect` is the last call's, as in `Trials`."""
 
     calls: list[Call] = field(default_factory=list)
     results: list[str] = field(default_factory=list)
     references: list[Reference] = field(default_factory=list)
     has_succeeded: bool = True
+    has_effect: bool | None = None
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the last call has returned a message, and is not known to have changed anything."""
+        return not self.has_effect and not is_data(self.results[-1])
 
 
 def is_failure(call: Call, result: str, misses: Misses) -> bool:
     """Return whether a result is an error, or the one that its tool gives for a value that does not exist."""
     miss = misses.get(call["name"])
-    return is_error(result) or (miss is not None and mask_arguments(result, call["arguments"]) == miss)
+    mask = partial(mask_arguments, arguments=call["arguments"])
+    return is_error(result) or (miss is not None and mask(result) == mask(miss))
 
 
 @dataclass(frozen=True)
 class ChainSampler:
-    """Samples calls, and tries them from the tools' initial state."""
+    """Samples calls, and tries them from the tools' initial state. An idle call of a `silent` tool has failed."""
 
     trials: Trials
     links: Mapping[Parameter, Link]
     misses: Misses
+    silent: Container[str]
     draw_text: DrawText
     rng: random.Random
 
@@ -97,7 +105,11 @@ class ChainSampler:
         in_order = {name: arguments[name] for name in schemas if name in arguments}
         chain.calls.append({"name": tool, "arguments": in_order | arguments})
         chain.results.append(self.trials.call(tool, arguments))
-        chain.has_succeeded = not is_failure(chain.calls[-1], chain.results[-1], self.misses)
+        chain.has_effect = self.trials.has_effect
+        chain.has_succeeded = not (
+            is_failure(chain.calls[-1], chain.results[-1], self.misses)
+            or (tool in self.silent and chain.is_idle)
+        )
 
 
 def list_records(result: str, key: str) -> Sequence[Field]:

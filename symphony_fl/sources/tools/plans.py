@@ -17,6 +17,7 @@ from symphony_fl.sources.tools.values import build_text, list_properties, list_s
 from symphony_fl.tools.schemas import Schema, is_nullable
 
 ATTEMPTS = 8  # at a successful call
+BOLD_ATTEMPTS = 2  # of those, with the model's texts even where a made-up one is an error
 MAX_TURNS = 3
 _P_LATER = 0.6  # of a required value, if the first turn lacks any
 _P_OPTIONAL_LATER = 0.25
@@ -76,7 +77,8 @@ class Planner:
         self._stated = stated
         self._moments = Moments(today, rng)
         self._rng = rng
-        self._sampler = ChainSampler(trials, survey.links, survey.misses, self._draw_text, rng)
+        self._is_bold = False
+        self._sampler = ChainSampler(trials, survey.links, survey.misses, survey.silent, self._draw_text, rng)
 
     def draw(self, tool: str, offered: Sequence[str]) -> Plan | None:
         """Return a plan for a tool, or for an offered one that needs its result; None if no call succeeds."""
@@ -84,7 +86,8 @@ class Planner:
         users = [user for (user, _), link in links.items() if link.tool == tool and user in offered]
         if users and tool in self._survey.lookups and self._rng.random() < _P_CONTINUE:
             tool = self._rng.choice(users)
-        for _ in range(ATTEMPTS):
+        for attempt in range(ATTEMPTS):
+            self._is_bold = attempt < BOLD_ATTEMPTS
             self._moments.restart()
             if (chain := self._sampler.draw(tool)).has_succeeded:
                 break
@@ -111,13 +114,17 @@ class Planner:
     def _draw_text(self, tool: str, name: str, schema: Schema) -> str | None:
         found = [*self._survey.values.get((tool, name), ()), *self._stated.get((tool, name), ())]
         known = select_texts(found, schema)
-        is_closed = (tool, name) in self._survey.closed
+        survey = self._survey
+        can_verify = self._is_bold and tool not in survey.misses
+        is_closed = (tool, name) in survey.fixed or ((tool, name) in survey.closed and not can_verify)
         written = () if is_closed else select_texts(self._written.get((tool, name), ()), schema)
         values = known if known and (not written or self._rng.random() < _P_KNOWN) else written
         value = self._rng.choice(values) if values else None
         return self._moments.draw(schema, value) or value or build_text(self._rng, schema)
 
     def _list_facts(self, tool: str, name: str, value: Any) -> list[Fact]:
+        if (tool, name) in self._survey.fixed:
+            return []
         schema = self._signatures[tool]["parameters"]["properties"].get(name, {})
         return [
             Fact(key, item, self._moments.get_words(item), list_choices(item, one))
@@ -181,7 +188,9 @@ class Planner:
         names = [
             name
             for name in arguments
-            if (tool, name) in self._survey.closed and self._written.get((tool, name))
+            if (tool, name) in self._survey.closed - self._survey.fixed
+            and self._written.get((tool, name))
+            and isinstance(arguments[name], str)
         ]
         if not names:
             return None

@@ -8,7 +8,7 @@ from itertools import islice
 from typing import Any, NamedTuple
 
 from symphony_fl.data.values import parse_nested
-from symphony_fl.tools.evidence import list_leaves
+from symphony_fl.tools.evidence import list_leaves, list_words
 from symphony_fl.tools.tool import Arguments
 
 MAX_CHARACTERS = 65_536  # of a result that are read
@@ -39,9 +39,15 @@ def is_error(result: str) -> bool:
     return result.startswith("{'error': ")
 
 
+def is_data(result: str) -> bool:
+    """Return whether a result is a list or an object, and not a message."""
+    return _parse_data(result[:MAX_CHARACTERS].strip()) is not None
+
+
 def mask_arguments(result: str, arguments: Arguments) -> str:
-    """Return a result without the arguments that it repeats."""
-    for text in sorted(map(str, list_leaves(arguments)), key=len, reverse=True):
+    """Return a result without the arguments that it repeats, whole or in part."""
+    texts = list(map(str, list_leaves(arguments)))
+    for text in sorted([*texts, *list_words(" ".join(texts))], key=len, reverse=True):
         result = re.sub(rf"(?i)(?<!\w){re.escape(text)}(?!\w)", "", result)
     return result
 
@@ -49,11 +55,15 @@ def mask_arguments(result: str, arguments: Arguments) -> str:
 def list_fields(result: str) -> list[Field]:
     """Return the short texts and the integers of a result."""
     text = result[:MAX_CHARACTERS].strip()
-    # An MCP server sends each record of a list as a block of its own.
-    value = parse_nested(text) or parse_nested("[" + text.replace("}\n{", "},{") + "]")
+    value = _parse_data(text)
     fields = _walk_json(value, "", MAX_DEPTH) if value else _split_text(text)
     usable = (one for one in fields if 0 < len(str(one.value)) <= MAX_VALUE_CHARACTERS)
     return list(islice((one for one in usable if str(one.value).isprintable()), MAX_VALUES))
+
+
+def _parse_data(text: str) -> Any:
+    # An MCP server sends each record of a list as a block of its own.
+    return parse_nested("[" + text.replace("}\n{", "},{") + "]" if "}\n{" in text else text)
 
 
 def _walk_json(value: Any, key: str, depth: int) -> Iterator[Field]:
@@ -77,6 +87,9 @@ def _split_text(text: str) -> Iterator[Field]:
     """Yield the first code of each line, and the items of lines such as `key: a, b`."""
     lines = text.splitlines()
     for line in lines:
+        if line.startswith("{") and (value := parse_nested(line)):  # structured content after a summary
+            yield from _walk_json(value, "", MAX_DEPTH)
+            continue
         if code := _KEYED_CODE.search(line):
             yield Field(code[1], code[2], is_id=True)
         key, _, items = line.rpartition(": ")

@@ -1,19 +1,22 @@
 """The values that tools accept, found by calling those that the owner allows. No result is read for its meaning.
 
-Tools without arguments list candidates. A tool's result for made-up values is a miss if a candidate changes it. A
-parameter on which that depends takes only the candidates that it accepts, and any other also those with a related
-name. An id comes from another tool's result, which makes a chain.
+Candidates come from tools without arguments, from quotations in descriptions, and from a server's folders. A tool's
+result for made-up values is a miss if a candidate changes it. A parameter on which that depends takes only the
+candidates that it accepts, and any other also those with a related name. An id comes from another tool's result, which
+makes a chain.
 """
 
 from __future__ import annotations
 
 import random
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from symphony_fl.sources.tools.chains import Chain, ChainSampler, Link, Parameter, list_records
-from symphony_fl.sources.tools.results import is_error, list_fields, mask_arguments
+from symphony_fl.sources.tools.results import is_data, is_error, list_fields, mask_arguments
 from symphony_fl.sources.tools.trials import Trials
 from symphony_fl.sources.tools.values import (
     build_text,
@@ -23,15 +26,18 @@ from symphony_fl.sources.tools.values import (
     list_properties,
 )
 from symphony_fl.sources.tools.words import list_stems, split_name
-from symphony_fl.tools.schemas import Schema
+from symphony_fl.tools.schemas import Schema, simplify_schema
 
 MAX_CALLS = 4  # of a chain
 PASSES = 3  # over the tools, since one may need another's results
 ATTEMPTS = 24  # at a successful call, per pass
-PROBED_LISTS = 6  # per parameter
+PROBED_LISTS = 8  # per parameter
 PROBED_VALUES = 24  # per list
 VARIANTS = 8  # that show whether a result reveals the arguments
+SHORT_HASH = 6  # characters
 MADE_UP = "Zyxquorv"
+_P_OTHER_LIST = 0.7  # than the likeliest, so that several parameters can be right at once
+_QUOTATION = re.compile(r"""(?<!\w)(['"`])(\S[^'"`]{0,78}?)\1(?!\w)""")
 
 type Ranked[T] = list[tuple[bool, T]]
 """Sources of a parameter's values, the likeliest first, each after whether its name fits."""
@@ -45,16 +51,20 @@ class Survey:
     ----------
     values : known values of free texts.
     closed : the parameters that reject a made-up text.
+    fixed : those of them that accept only the folder in their server's settings, which no user states.
     links : the providers of ids.
     misses : as in `chains.Misses`.
+    silent : the tools whose successful calls return data or change files, so that a mere message is a failure.
     lookups : the tools that only prepare other calls.
     revealed : the parameters whose tried values each gave a result of their own, repeatably.
     """
 
     values: dict[Parameter, list[str]] = field(default_factory=dict)
     closed: set[Parameter] = field(default_factory=set)
+    fixed: set[Parameter] = field(default_factory=set)
     links: dict[Parameter, Link] = field(default_factory=dict)
     misses: dict[str, str] = field(default_factory=dict)
+    silent: set[str] = field(default_factory=set)
     lookups: set[str] = field(default_factory=set)
     revealed: set[Parameter] = field(default_factory=set)
 
@@ -120,7 +130,8 @@ class _Surveyor:
 
         others = {parameter: link for parameter, link in survey.links.items() if parameter[0] != tool}
         own = {(tool, name): link for name, link in links.items()}
-        return ChainSampler(self._trials, others | own, survey.misses, draw_text, self._rng).draw(tool, given)
+        sampler = ChainSampler(self._trials, others | own, survey.misses, survey.silent, draw_text, self._rng)
+        return sampler.draw(tool, given)
 
     def _study_tool(self, tool: str) -> None:
         """Record a tool's values and providers: by their names, and then by its results."""
@@ -128,17 +139,33 @@ class _Surveyor:
         schema = self._trials.signatures[tool]["parameters"]
         lists = {name: self._rank_lists(tool, name, one) for name, one in list_free_texts(tool, schema)}
         for name, ranked in lists.items():
-            survey.values[tool, name] = [
-                value for is_related, values in ranked if is_related for value in values
-            ]
+            related = (value for is_related, values in ranked if is_related for value in values)
+            survey.values[tool, name] = list(dict.fromkeys(related))
+            if any(own == name and self._is_neighbour(other, tool) for other, own in survey.fixed):
+                survey.fixed.add((tool, name))
         links = {name: own for name in _list_open(schema) if (own := self._rank_links(tool, name))}
         named = {name: ranked[0][1] for name, ranked in links.items() if ranked[0][0]}
         survey.links |= {(tool, name): link for name, link in named.items()}
         if not self._trials.can_run(tool):
             return
-        baselines = [self._try_tool(tool, {}, {}) for _ in range(VARIANTS)]
+        baselines = [self._try_tool(tool, {}, {})]
+        if not baselines[0].has_effect:  # which costs a new process
+            baselines += [self._try_tool(tool, {}, {}) for _ in range(VARIANTS - 1)]
         usual = {_mask_result(one) for one in baselines if one.has_succeeded}
-        found = self._search_call(tool, links, named, lists, usual) if len(usual) < 2 else None
+        is_open = len(usual) > 1 or any(one.has_effect for one in baselines if one.has_succeeded)
+        if lists and any(one.has_succeeded and is_data(one.results[-1]) for one in baselines):
+            survey.silent.add(tool)
+        found = None if is_open else self._search_call(tool, links, named, lists, usual)
+        if found and is_data(found[0].results[-1]):
+            survey.silent.add(tool)
+        elif (
+            usual
+            and lists
+            and not found
+            and all(one.is_idle and one.has_effect is False for one in baselines)
+        ):
+            survey.silent.add(tool)
+            return
         if found:
             self._solved[tool], chosen = found
             if usual:
@@ -146,13 +173,13 @@ class _Surveyor:
             self._probe_parameters(tool, chosen, named, lists)
             if not any(own == tool for own, _ in (*survey.closed, *survey.links)):
                 survey.misses.pop(tool, None)  # another argument has changed the result
-        elif len(usual) > 1 or (usual and not _list_open(schema)):
+        elif is_open or (usual and not _list_open(schema)):
             self._solved[tool] = next(one for one in baselines if one.has_succeeded)
         else:
             return
         if tool in self._trials.readers and len(list_fields(self._solved[tool].results[-1])) > 1:
             self._add_lists(tool, self._solved[tool].results[-1])
-        if len(self._solved[tool].calls) == 1:
+        if len(self._solved[tool].calls) == 1 and not self._solved[tool].has_effect:
             self._find_revealed(tool)
 
     def _search_call(
@@ -168,7 +195,11 @@ class _Surveyor:
         for attempt in range(ATTEMPTS if links or any(lists.values()) else 0):
             drawn = {name: rng.choice(one)[1] for name, one in links.items() if rng.random() < 0.5}
             chosen = drawn if attempt else named
-            texts = {name: rng.choice(one if attempt else one[:1])[1] for name, one in lists.items() if one}
+            texts = {
+                name: rng.choice(one if attempt and rng.random() < _P_OTHER_LIST else one[:1])[1]
+                for name, one in lists.items()
+                if one
+            }
             chain = self._try_tool(tool, chosen, texts)
             if chain.has_succeeded and len(chain.calls) <= MAX_CALLS:
                 arguments = chain.calls[-1]["arguments"]
@@ -176,19 +207,38 @@ class _Surveyor:
                     return chain, chosen
         return None
 
+    def _is_neighbour(self, tool: str, other: str) -> bool:
+        """Return whether two tools belong to the same server, or both to none."""
+        return self._trials.origins.get(tool) == self._trials.origins.get(other)
+
     def _rank_lists(self, tool: str, name: str, schema: Schema) -> Ranked[list[str]]:
-        """Return the likeliest lists of a parameter's values."""
-        subject = list_stems(name, str(schema.get("description", "")))
-        origins = self._trials.origins
+        """Return the likeliest lists of a parameter's values. Only the names that fit best count as fitting."""
+        description = str(schema.get("description", ""))
 
-        def rank(source: tuple[str, str]) -> tuple[bool, bool]:
+        def rank(source: tuple[str, str]) -> tuple[bool, int]:
             reader, key = source
-            is_related = subject & list_stems(key) or list_stems(name) & list_stems(reader)
-            return origins.get(reader) == origins.get(tool), bool(is_related)
+            fits = (
+                list_stems(name, description) & list_stems(key) or list_stems(name) & list_stems(reader),
+                list_stems(*split_name(name)[-1:]) == list_stems(*split_name(key)[-1:]),
+                list_stems(name) == list_stems(key),
+            )
+            return self._is_neighbour(reader, tool), sum(map(bool, fits))
 
-        ranked = [(all(rank(one)), self._lists[one]) for one in sorted(self._lists, key=rank, reverse=True)]
+        sources = sorted(self._lists, key=rank, reverse=True)
+        fitting = [one for one in sources if rank(one) == rank(sources[0]) and all(rank(one))]
         examples = [one for one in schema.get("examples", ()) if isinstance(one, str)]
-        return [one for one in [(True, examples), *ranked] if one[1]][:PROBED_LISTS]
+        accepted = [
+            value
+            for other, own in sorted(self._survey.closed)
+            if self._is_neighbour(other, tool) and split_name(own)[-1:] == split_name(name)[-1:]
+            for value in self._survey.values[other, own]
+        ]
+        ranked = [(True, examples), (True, list(dict.fromkeys(accepted)))]
+        ranked += [(True, self._lists[one]) for one in fitting]
+        quotations = [text for _, text in _QUOTATION.findall(description)]
+        ranked += [(False, one) for one in (quotations, *self._trials.list_paths(tool))]
+        ranked += [(False, self._lists[one]) for one in sources if one not in fitting]
+        return [one for one in ranked if one[1]][:PROBED_LISTS]
 
     def _rank_links(self, tool: str, name: str) -> Ranked[Link]:
         """Return the tools of the same server that return a new id."""
@@ -197,12 +247,13 @@ class _Surveyor:
         subject = list_stems(tool, signatures[tool]["description"])
         ranks = {}
         for provider, chain in self._solved.items():
-            if self._trials.origins.get(provider) != self._trials.origins.get(tool):
+            if not self._is_neighbour(provider, tool):
                 continue
-            given = list(map(str, chain.calls[-1]["arguments"].values()))
+            given = tuple(map(str, chain.calls[-1]["arguments"].values()))
             about = list_stems(provider, signatures[provider]["description"])
             for key in dict.fromkeys(one.key for one in list_fields(chain.results[-1]) if one.is_id):
-                if any(str(one.value) not in given for one in list_records(chain.results[-1], key)):
+                ids = [str(one.value) for one in list_records(chain.results[-1], key)]
+                if any(not any(_abbreviates(one, text) for text in given) for one in ids):
                     ending = split_name(key)
                     rest = list_stems(*words[: -len(ending)])
                     is_named = words[-len(ending) :] == ending and rest <= about
@@ -215,6 +266,9 @@ class _Surveyor:
         links = {key: link for (own, key), link in self._survey.links.items() if own == tool and key != name}
         return self._try_tool(tool, links, {}, self._solved[tool].calls[-1]["arguments"] | {name: value})
 
+    def _accepts(self, tool: str, name: str, value: Any, *, is_list: bool) -> bool:
+        return self._vary(tool, name, [value] if is_list else value).has_succeeded
+
     def _probe_parameters(
         self,
         tool: str,
@@ -225,20 +279,27 @@ class _Surveyor:
         """Keep the providers and the values on which the tool's successful call depends."""
         survey = self._survey
         survey.links |= {(tool, name): link for name, link in chosen.items()}
+        required = self._trials.signatures[tool]["parameters"].get("required", ())
         for name, schema in list_properties(self._trials.signatures[tool]["parameters"]).items():
-            if name not in chosen and (name in named or not is_free_text(schema)):
+            is_list = schema["type"] == "array" and is_free_text(simplify_schema(schema.get("items")))
+            is_text = is_list or is_free_text(schema)
+            if name not in chosen and (name in named or not is_text or name not in lists):
                 continue
-            if self._vary(tool, name, MADE_UP if is_free_text(schema) else 1).has_succeeded:
+            accepts = partial(self._accepts, tool, name, is_list=is_list)
+            if accepts(MADE_UP if is_text else 1):
                 if name not in named:
                     survey.links.pop((tool, name), None)
             elif name not in chosen:
                 accepted = []
                 for _, values in lists[name]:
                     tried = self._rng.sample(values, min(len(values), PROBED_VALUES))
-                    valid = [one for one in tried if self._vary(tool, name, one).has_succeeded]
+                    valid = list(filter(accepts, tried))
                     accepted += values if valid == tried else valid
                 survey.values[tool, name] = list(dict.fromkeys(accepted))
                 survey.closed.add((tool, name))
+                roots, _ = self._trials.list_paths(tool)
+                if len(roots) == 1 and survey.values[tool, name] == roots and name in required:
+                    survey.fixed.add((tool, name))
 
     def _find_revealed(self, tool: str) -> None:
         """Record the parameters that the tool's result tells apart."""
@@ -265,6 +326,11 @@ def _list_open(schema: Schema) -> list[str]:
             or (one["type"] == "integer" and "enum" not in one and find_bounds(one)[1] > 1e6)
         )
     ]
+
+
+def _abbreviates(code: str, text: str) -> bool:
+    """Return whether a code is a text, or the start of it, as a short hash is."""
+    return code == text or (len(code) >= SHORT_HASH and text.startswith(code))
 
 
 def _mask_result(chain: Chain) -> str:

@@ -22,6 +22,7 @@ class Trials:
     signatures : of the offered tools, by name.
     origins : the server of each tool that has one.
     readers : the tools that only read, by their owner's word or their server's hint. A hint permits nothing.
+    has_effect : whether the last call changed its server's files; None if they are not known, or it only reads.
     """
 
     def __init__(self, load: Callable[[], Toolkit], seconds: float, *, is_dry: bool = False) -> None:
@@ -31,6 +32,8 @@ class Trials:
         self._sessions: dict[str, Session] = {}
         self._lost: set[str] = set()  # tools that hung or lost their server
         self._count = 0
+        self._is_changed = False  # since the initial state
+        self.has_effect: bool | None = None
         self._servers = load().servers
         self.signatures = {tool["name"]: tool for tool in load().signatures[""]}
         self.origins = {
@@ -60,23 +63,43 @@ class Trials:
         """Return whether calls of a tool are executed."""
         return self._access[name].runs_in_training and not self._is_dry
 
+    def list_paths(self, name: str) -> tuple[list[str], list[str]]:
+        """Return the folders that a tool's server is given, and the entries of its `files`."""
+        for server in self._servers:
+            if server.name == self.origins.get(name):
+                return server.list_roots(), server.list_files()
+        return [], []
+
     def restart(self) -> None:
-        """Return to the initial state, unless that needs a new process."""
-        if not any(server.settings.fresh for server in self._servers):
+        """Return to the initial state. A server's process is only replaced if a call may have changed its data."""
+        if self._is_changed or not any(server.settings.fresh for server in self._servers):
             self._tools = {}
 
     def call(self, name: str, arguments: Arguments) -> str:
         """Return a call's result or error as the model would see it. Raises ToolkitError."""
+        if not self._tools:
+            self._open()
+        before = self._stamp_files(name)
         result = ServerError("no answer") if name in self._lost else self._run(name, deepcopy(arguments))
+        self.has_effect = None if before is None else self._stamp_files(name) != before
+        if before is not None:
+            self._is_changed |= bool(self.has_effect)
+        elif self._may_write(name):
+            self._is_changed |= not isinstance(result, Exception)
         if isinstance(result, TimeLimitError | ServerError):
             self._lost.add(name)
             self._tools = {}
         text = str({"error": str(result)} if isinstance(result, Exception) else result)
         return text.encode(errors="replace").decode()
 
+    def _may_write(self, name: str) -> bool:
+        return name not in self.readers and self.can_run(name)
+
+    def _stamp_files(self, name: str) -> object:
+        is_watched = name in self.origins and self._may_write(name)
+        return self._sessions[self.origins[name]].stamp_files() if is_watched else None
+
     def _run(self, name: str, arguments: Arguments) -> object:
-        if not self._tools:
-            self._open()
         tool = self._tools.get(name)
         runs = self.can_run(name)
 
@@ -103,6 +126,7 @@ class Trials:
     def _open(self) -> None:
         toolkit = self._load()
         toolkit.release_instances()
+        self._is_changed = False
         self._sessions = {
             one.name: one.open_session({}, self._seconds, is_request=False) for one in toolkit.servers
         }

@@ -6,8 +6,10 @@ on one server: before each call, it is reset and the episode's earlier calls are
 
 from __future__ import annotations
 
+import glob
 import hashlib
 import logging
+import os
 import re
 import shutil
 import tempfile
@@ -17,6 +19,7 @@ from contextlib import AbstractContextManager, nullcontext
 from fnmatch import fnmatchcase
 from functools import cached_property, partial
 from importlib.util import find_spec
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -27,7 +30,7 @@ from symphony_fl.environment import format_install_command
 from symphony_fl.tools.arguments import get_cell
 from symphony_fl.tools.permissions import Access, Permissions
 from symphony_fl.tools.servers.cleanup import Cleanup
-from symphony_fl.tools.servers.settings import FOLDER, ServerSettings, read_servers
+from symphony_fl.tools.servers.settings import FOLDER, ServerSettings, expand_variables, read_servers
 from symphony_fl.tools.tool import (
     Arguments,
     ServerError,
@@ -42,6 +45,8 @@ if TYPE_CHECKING:
     from symphony_fl.tools.servers.connection import Connection
 
 logger = logging.getLogger(__name__)
+
+MAX_LISTED = 256  # entries of `files`
 
 
 class Instance:
@@ -133,6 +138,19 @@ class Server:
         self.signatures = [
             one | {"name": name} for one, name in zip(self.signatures, self.validators, strict=True)
         ]
+
+    def list_roots(self) -> list[str]:
+        """Return the folders among the server's arguments, with "." for its temporary one."""
+        words = [expand_variables(one, Path()) for one in self.settings.args]
+        start = self._base / expand_variables(self.settings.cwd, Path())
+        return [one for one in words if one and os.path.isdir(start / one)]
+
+    def list_files(self) -> list[str]:
+        """Return the relative paths of some entries of `files`, except hidden ones."""
+        if not self.settings.files:
+            return []
+        source = self._base / Path(self.settings.files).expanduser()
+        return sorted(islice(glob.iglob("**", root_dir=source, recursive=True), MAX_LISTED))
 
     def open_session(self, row: Mapping[str, Any], seconds: float, *, is_request: bool) -> Session:
         """Return the server as one episode sees it. A user's requests share one state, which is never reset."""
@@ -226,6 +244,16 @@ class Session:
         if not self._server.settings.fresh:
             raise ToolkitError(f'{self._server.label}: an episode has its own folder only with "fresh": true')
         return self._instance.make_folder()
+
+    def stamp_files(self) -> set[tuple[Path, int, int]] | None:
+        """Return the paths, sizes and times of the episode's own files; None if the server keeps its data elsewhere."""
+        if not (self._server.settings.fresh and self._server.settings.files):
+            return None
+        return {
+            (path, status.st_size, status.st_mtime_ns)
+            for path in self.folder.rglob("*")
+            for status in [path.lstat()]
+        }
 
     def list_tools(self) -> list[Tool]:
         """Return the tools that the model is offered."""

@@ -232,3 +232,17 @@ def test_an_id_must_come_from_the_episode(trials, survey, used, is_right):
         Judge(trials, lambda: survey).accepts(transcript, wanted, [Reference(1, "book_id", 0, "id", "")])
         is is_right
     )
+
+
+def test_a_message_is_a_failure_of_a_tool_that_otherwise_returns_data(tmp_path):
+    code = """
+READ_ONLY = ["*"]
+def list_rooms():
+    "List them."
+    return {"rooms": ["hall", "the attic", "den"]}
+def list_lamps(room: str):
+    "List a room's lamps."
+    return "Zu viele Worte" if " " in room else [f"{room} lamp"] if room in ("hall", "den") else []
+"""
+    survey = survey_tools(open_code(tmp_path, code))
+    assert sorted(survey.values["list_lamps", "room"]) == ["den", "hall"]
