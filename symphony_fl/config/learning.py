@@ -381,7 +381,7 @@ class RequestsOptions(ComponentOptions):
     fraction: float = option(
         0.5, "share of a step that --examples leave to written dialogues; 0: none is written", low=0, high=1
     )
-    unserved: float = option(0.1, "share of requests that no tool serves", low=0, high=0.4)
+    unserved: float = option(0.15, "share of requests that no tool serves", low=0, high=0.4)
     incomplete: float = option(
         0.3, "share of dialogues whose first turn lacks a required value", low=0, high=1
     )

@@ -44,7 +44,7 @@ from symphony_fl.learning.model.llama_forward import Llama, read_prefix
 from symphony_fl.learning.model.model_check import ALL_LINEAR, check_adapter
 from symphony_fl.learning.model.observation import Observer, observe_modules
 from symphony_fl.learning.model.packed_linear import release_packed_weights
-from symphony_fl.learning.model.prefix_cache import SharedPrefix
+from symphony_fl.learning.model.prefix_cache import Prefix, SharedPrefix
 from symphony_fl.storage.base_record import write_base_record
 
 if TYPE_CHECKING:
@@ -106,6 +106,7 @@ class Policy:
         self._kept: dict[object, dict[Hashable, KeptSequence]] = {}
         self._observer: Observer | None = None
         self._shared_prefix: SharedPrefix | None = None
+        self._held_prefixes: dict[Hashable, Prefix] | None = None
         with torch.random.fork_rng(devices=[]):  # A is drawn from the global generator
             if plain and base.weights is not None:
                 self._adapters = layer_adapters(base.weights, self._settings)
@@ -184,7 +185,11 @@ class Policy:
     def _wrap_llama(self, llama: Llama, common_start: int) -> LlamaForward:
         return LlamaForward(
             replace(
-                llama, observer=self._observer, shared_prefix=self._shared_prefix, prefix_limit=common_start
+                llama,
+                observer=self._observer,
+                shared_prefix=self._shared_prefix,
+                held_prefixes=self._held_prefixes,
+                prefix_limit=common_start,
             )
         )
 
@@ -202,6 +207,15 @@ class Policy:
             self._shared_prefix.backward()
         finally:
             self._shared_prefix = None
+
+    @contextmanager
+    def hold_prefixes(self) -> Iterator[None]:
+        """Make each long prefix a constant of the passes with gradient inside the context, across optimizer steps."""
+        self._held_prefixes = {}
+        try:
+            yield
+        finally:
+            self._held_prefixes = None
 
     @contextmanager
     def observe(self, observer: Observer) -> Iterator[None]:

@@ -24,7 +24,7 @@ R non-padding tokens among the B n new ones.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import accumulate
@@ -145,6 +145,7 @@ class Llama:
     observer: Observer | None = None
     autocast: bool = False  # whether long inputs attend in bfloat16; the projections have their own flag
     shared_prefix: SharedPrefix | None = None
+    held_prefixes: dict[Hashable, Prefix] | None = None
     prefix_limit: int = 0  # tokens; 0 for none
 
     def apply(self, projection: Projection, x: torch.Tensor) -> torch.Tensor:
@@ -308,6 +309,11 @@ def _obtain_prefix(llama: Llama, ids: torch.Tensor, checkpointed: bool) -> Prefi
     if not torch.is_grad_enabled():
         key = (llama.hash_adapter(), *_identify_prefix(llama, ids))
         return load_prefix(llama.embedding, key, partial(read_prefix, llama, ids))
+    if (held := llama.held_prefixes) is not None:
+        if (key := _identify_prefix(llama, ids)) not in held:
+            with torch.no_grad():
+                held[key] = _obtain_prefix(llama, ids, checkpointed=False)
+        return held[key]
     # The memory plan counts activations in all layers. The frozen ones' share must hold the prefix during other passes.
     has_room = not checkpointed and 2 * llama.count_frozen_layers() >= len(llama.layers)
     if has_room and llama.shared_prefix and (shared := llama.shared_prefix.load(ids)):

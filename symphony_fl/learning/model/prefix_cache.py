@@ -2,7 +2,8 @@
 
 The frozen layers' result serves every pass. That of the adapted layers serves all passes without gradient until the
 adapter changes, and with gradient those of one optimizer step. The prefix is always read in a pass of its own, so
-results do not depend on the cache's content.
+results do not depend on the cache's content. A learner may also hold a prefix constant for several steps
+(`Policy.hold_prefixes`), which approximates their gradients.
 """
 
 from __future__ import annotations

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 import re
+from collections import defaultdict
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import date
@@ -112,7 +113,8 @@ class Composer:
         toolsets = _describe_corpus()
         own = describe_tools(self.tools[name] for name in offered)
         ranked = rank_similar(own, dict(enumerate(stems for stems, _ in toolsets)))
-        return self.rng.choice(toolsets[self.rng.choice(ranked[int(RELATED_SHARE * len(ranked)) :])][1])
+        _, requests = toolsets[self.rng.choice(ranked[int(RELATED_SHARE * len(ranked)) :])]
+        return self.rng.choice(self.rng.choice(requests))
 
     def _choose_date(self, *, is_needed: bool) -> date | None:
         return self.planner.today if is_needed or self.rng.random() < _P_DATED else None
@@ -143,17 +145,14 @@ def _respell(texts: Container[str], wording: str, value: Any) -> Any:
 
 
 @cache
-def _describe_corpus() -> list[tuple[frozenset[str], list[str]]]:
-    """Return each toolset's words, and its short requests for one of its tools."""
-    return [
-        (
-            describe_tools(toolset.tools),
-            [
-                request.text
-                for dialogue in toolset.dialogues
-                for request, *rest in [[one for one in dialogue.messages if one.role != "system"]]
-                if (dialogue.pending or rest[0].calls) and len(request.text) <= MAX_UNRELATED_CHARACTERS
-            ],
-        )
-        for toolset in read_corpus()
-    ]
+def _describe_corpus() -> list[tuple[frozenset[str], list[list[str]]]]:
+    """Return each toolset's words, and its short requests in two lists: for one of its tools, and for none."""
+    toolsets = []
+    for toolset in read_corpus():
+        requests = defaultdict(list)
+        for dialogue in toolset.dialogues:
+            request, reply, *_ = (one for one in dialogue.messages if one.role != "system")
+            if len(request.text) <= MAX_UNRELATED_CHARACTERS:
+                requests[bool(dialogue.pending or reply.calls)].append(request.text)
+        toolsets.append((describe_tools(toolset.tools), list(requests.values())))
+    return toolsets

@@ -12,6 +12,7 @@ import random
 from bisect import bisect
 from collections import Counter
 from collections.abc import Container, Iterable, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from itertools import accumulate, chain, cycle, islice
 from typing import cast
@@ -152,7 +153,9 @@ class DialogueLearner(grpo.GRPO):
     proposer: DialogueProposer
 
     def improve(self, round: int, steps: int) -> LearnReport:
-        report = super().improve(round, steps)
+        # The tool list then costs one forward pass per round, which allows small steps. Samples need the exact policy.
+        with nullcontext() if self.settings.prompts else self.gradient.policy.hold_prefixes():
+            report = super().improve(round, steps)
         self.proposer.weakness.record_round(
             (cast(WrittenRequest, task.example).tool, chance) for task, chance in report.taught
         )

@@ -21,7 +21,7 @@ from symphony_fl.tools.tool import Signature
 
 WORDING_WEIGHT = 0.3  # of a reply's tokens after the first, which have many right values
 ASKING_SHARE = 0.5  # of the decision's weight where a value is missing, which a program also notices
-MARGIN = 4.0  # `decision.py` makes a complete call even at low odds, so those of a needless one must be lower
+MARGIN = 6.0  # `decision.py` makes a complete call even at low odds, so those of a needless one must be lower
 
 
 class Weights(NamedTuple):
@@ -31,7 +31,7 @@ class Weights(NamedTuple):
     name: float
 
 
-SELF_PLAY = Weights(0.3, 3.0)  # the starter knows when to call, but not which of these tools
+SELF_PLAY = Weights(0.5, 3.0)  # the starter knows when to call, but not which of these tools
 
 
 def encode_targets(

@@ -49,6 +49,9 @@ def rank_similar[T](own: frozenset[str], others: Mapping[T, frozenset[str]]) -> 
 
 
 def list_similar(name: str, tools: Mapping[str, Signature]) -> list[str]:
-    """Return the other tools, the most similar first."""
-    stems = {key: describe_tools([tool]) for key, tool in tools.items()}
+    """Return the other tools, the most similar first. The words of their names count twice."""
+    stems = {
+        key: describe_tools([tool]) | {f"name {one}" for one in list_stems(key)}
+        for key, tool in tools.items()
+    }
     return rank_similar(stems.pop(name), stems)

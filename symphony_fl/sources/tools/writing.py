@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
-from itertools import batched, combinations
+from itertools import batched, combinations, islice
 from typing import NamedTuple
 
 import numpy as np
@@ -39,7 +39,7 @@ from symphony_fl.sources.tools.moments import find_sample
 from symphony_fl.sources.tools.starter.examples import read_plain_examples
 from symphony_fl.sources.tools.values import list_free_texts, list_properties
 from symphony_fl.sources.tools.words import list_similar, split_name
-from symphony_fl.tools.evidence import list_words
+from symphony_fl.tools.evidence import NUMBER, list_words
 from symphony_fl.tools.grounding import MOMENT
 from symphony_fl.tools.tool import Signature
 
@@ -52,7 +52,7 @@ TOOLS_PER_LIST = 3  # of values for a parameter that they share
 EXAMPLES = 8  # in the prompt of a model that was not trained as a writer
 SCORED_ROWS = 24  # few enough to be read as one tree
 RIVALS = 2  # tools or choices against which a turn is compared
-MAX_CHOICES = 4  # of a missing value, which a turn must not imply
+MAX_CHOICES = 4  # of a value that a turn must not imply
 LEAD = 1.5  # of a turn's log-probability over that for a similar tool or another choice
 ORDER_LEAD = 0.3  # and over that for two values exchanged, on which it depends less
 _INSTRUCTION = "Continue each text in the same way. Use every given value, and add none."
@@ -97,7 +97,7 @@ class Writer:
                 value = item.strip().strip('"')
                 if value.isprintable() and list_words(value) not in ([], split_name(name)):
                     values[name][value] = None
-        return {(tool, name): _drop_stray_moments(values[name]) for tool, name in prompts}
+        return {(tool, name): _drop_strays(values[name]) for tool, name in prompts}
 
     def write_turns(
         self,
@@ -202,10 +202,12 @@ def check_wording(cue: Cue, completion: str, others: Sequence[str]) -> Attempt:
     return Attempt(cue, wording, find_fault(wording, cue, others))
 
 
-def _drop_stray_moments(values: Collection[str]) -> list[str]:
-    """Return the values without dates and times, unless most are such."""
-    others = [one for one in values if not MOMENT.fullmatch(one)]
-    return others if 2 * len(others) >= len(values) else [one for one in values if one not in others]
+def _drop_strays(values: Collection[str]) -> list[str]:
+    """Return the values of the commonest kind: dates and times, numbers, or other texts."""
+    kinds = defaultdict(list)
+    for one in values:
+        kinds[bool(MOMENT.fullmatch(one)), bool(NUMBER.fullmatch(one))].append(one)
+    return max((kinds[key] for key in sorted(kinds)), key=len, default=[])
 
 
 def _choose_stop(cue: Cue) -> Stop:
@@ -222,24 +224,23 @@ def _list_rivals(
     def reword(words: Mapping[Fact, str]) -> Cue:
         return replace(cue, facts=[one._replace(words=words.get(one, one.words)) for one in cue.facts])
 
-    for name in [] if cue.is_answer else find_similar(cue.tool["name"])[:RIVALS]:
-        names = tools[name]["parameters"]["properties"]
-        if all(fact.name in names for fact in free):
-            yield (
-                replace(cue, tool=tools[name], facts=[fact for fact in cue.facts if fact.name in names]),
-                LEAD,
-            )
+    others = (tools[name] for name in ([] if cue.is_answer else find_similar(cue.tool["name"])))
+    fitting = (tool for tool in others if all(one.name in tool["parameters"]["properties"] for one in free))
+    for tool in islice(fitting, RIVALS):
+        rival = replace(
+            cue, tool=tool, facts=[one for one in cue.facts if one.name in tool["parameters"]["properties"]]
+        )
+        known = {*cue.missing, *(fact.name for fact in rival.facts)}
+        required = [name for name in tool["parameters"].get("required", ()) if name not in known]
+        # Without its choice, such as a direction, the other tool would explain no wording well.
+        variants = next(filter(None, (_add_choices(rival, name) for name in required)), [rival])
+        yield from ((one, LEAD) for one in variants)
     for fact in cue.facts:
         if fact.choices and not set(list_words(attempt.wording.text)).issuperset(split_name(fact.words)):
-            others = [spell_value(one) for one in fact.choices if one != fact.value]
-            yield from ((reword({fact: one}), LEAD) for one in others[:RIVALS])
+            words = [spell_value(one) for one in fact.choices if one != fact.value]
+            yield from ((reword({fact: one}), LEAD) for one in words[:RIVALS])
     for name in [] if cue.is_answer else cue.missing:
-        rest = [one for one in cue.missing if one != name]
-        for choice in list_properties(cue.tool["parameters"]).get(name, {}).get("enum", ())[:MAX_CHOICES]:
-            yield (
-                replace(cue, facts=[*cue.facts, Fact(name, choice, spell_value(choice))], missing=rest),
-                LEAD,
-            )
+        yield from ((one, LEAD) for one in _add_choices(cue, name))
     for one, other in combinations(free, 2):
         if (
             one.name != other.name
@@ -248,6 +249,22 @@ def _list_rivals(
         ):
             yield reword({one: other.words, other: one.words}), ORDER_LEAD
             break
+
+
+def _add_choices(cue: Cue, name: str) -> list[Cue]:
+    """Return the cue with each of a parameter's first choices as a further fact."""
+    choices = list_properties(cue.tool["parameters"]).get(name, {}).get("enum", ())[:MAX_CHOICES]
+    order = list(cue.tool["parameters"]["properties"])
+    rest = [one for one in cue.missing if one != name]
+    place = sum(fact.name in order[: order.index(name)] for fact in cue.facts) if choices else 0
+    return [
+        replace(
+            cue,
+            facts=[*cue.facts[:place], Fact(name, one, spell_value(one)), *cue.facts[place:]],
+            missing=rest,
+        )
+        for one in choices
+    ]
 
 
 def _classify(value: object) -> object:

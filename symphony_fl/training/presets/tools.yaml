@@ -60,11 +60,11 @@ requests:
   when: Tools without rows
   values:
     selfplay.name: requests
-    learner.steps: 2
-    learner.supervised: 24
-    learner.learning_rate: 0.00073
+    learner.steps: 4
+    learner.supervised: 14
+    learner.learning_rate: 0.00055
     learner.warmup: 2
-  reason: Each pass reads the tools' schemas, so a step has many dialogues. Longer updates overshoot the starter.
+  reason: A round reads the tools' schemas once, so its steps can be small. Longer updates overshoot the starter.
 
 unsampled:
   when: Tools without rows, unless you change an option of GRPO or of the reward

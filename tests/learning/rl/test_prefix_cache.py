@@ -100,6 +100,17 @@ def test_the_losses_of_a_step_share_one_prefix(policy, reads):
     assert reads == [FROZEN, ADAPTED, ADAPTED]
 
 
+def test_a_held_prefix_is_read_once_for_several_steps(policy, reads):
+    rows = encode_rows(policy)
+    with policy.hold_prefixes():
+        actual = rows.logprobs(policy.forward(train=True)).detach()
+        assert measure_error(actual, compute_reference_logprobs(policy, rows).detach()) < 1e-5
+        for _ in range(2):
+            assert torch.cosine_similarity(*take_step(policy, [rows]), dim=0) > 0.5
+    assert reads == [FROZEN, ADAPTED]
+    assert measure_error(*take_step(policy, [rows])) < 1e-4
+
+
 def test_another_prefix_in_a_step_has_its_own_pass(policy, reads):
     batches = [encode_rows(policy), encode_rows(policy, "my toolset"), encode_rows(policy)]
     assert measure_error(*take_step(policy, batches)) < 1e-4

@@ -17,7 +17,7 @@ from symphony_fl.sources.tools.cues import Cue, Fact, Wording
 from symphony_fl.sources.tools.starter.dialogues import Dialogue
 from symphony_fl.sources.tools.starter.examples import derive_examples, read_plain_examples
 from symphony_fl.sources.tools.targets import MARGIN, encode_targets
-from symphony_fl.sources.tools.writing import Attempt, Writer
+from symphony_fl.sources.tools.writing import Attempt, Writer, _list_rivals
 from symphony_fl.tools.episode import Target
 from symphony_fl.tools.messages import Message
 from symphony_fl.tools.tool import build_signature
@@ -87,6 +87,16 @@ def test_a_writer_without_preferences_keeps_only_turns_without_a_rival(tmp_path,
         [Attempt(Cue(DOOR, facts), Wording(text), "")], {one["name"]: one for one in tools}
     )
     assert attempt.fault == fault
+
+
+def test_a_similar_tool_is_a_rival_with_each_choice_that_it_needs():
+    move = build_signature("move_door", "Move one.", {"properties": PROPERTIES, "required": ["state"]})
+    tools = {name: build_signature(name, "", {}) for name in ("set_lamp", "set_bell")} | {"move_door": move}
+    attempt = Attempt(Cue(DOOR, [ATTIC, HOURS]), Wording("three hours for the attic"), "")
+    rivals = [cue for cue, _ in _list_rivals(attempt, tools, lambda name: list(tools))]
+    assert [(cue.tool, [fact.words for fact in cue.facts]) for cue in rivals] == [
+        (move, ["Attic", state, "3"]) for state in ("open", "shut")
+    ]
 
 
 @pytest.mark.parametrize(("missing", "fault"), [("hours", ""), ("state", "ambiguous")])
