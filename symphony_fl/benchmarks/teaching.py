@@ -20,6 +20,7 @@ from symphony_fl.api import run as start_run
 from symphony_fl.build.components import held_out_tasks
 from symphony_fl.gateways.app import parts_of
 from symphony_fl.gateways.context import Parts
+from symphony_fl.gateways.store import Opinion
 from symphony_fl.gateways.views import view_of
 from symphony_fl.learning.feedback.store import FILE
 from symphony_fl.learning.skills import Task, get_skill
@@ -96,14 +97,15 @@ async def _send_requests(parts: Parts, seed: int) -> None:
     rng = np.random.default_rng([seed, REQUESTS])
     for index in range(REQUESTS):
         text = _phrase_request(_sample_task(list(WORDS)[index % len(WORDS)], held_out, rng))
-        entry = await parts.desk.take("", Request(text, answers=len(parts.run.agents), consent=True))
+        entry = await parts.desk.take(
+            parts.access.did, Request(text, answers=len(parts.run.agents), consent=True)
+        )
         ended = await parts.desk.finished(entry)
         for step in view_of(ended).steps:
             task = requested_task(get_skill(step.skill), step.question)
             for answer in step.answers if task else ():
                 if task and answer.reward != 1:
-                    author = parts.access.did
-                    parts.judging.score(author, "requester", ended, answer.id, 0.0, correction=task.answer)
+                    parts.judging.record_opinion(ended, answer.id, Opinion(0.0, task.answer))
 
 
 def _sample_task(skill: str, held_out: set[str], rng: np.random.Generator) -> Task:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 import sys
 from pathlib import Path
 from typing import Annotated, Literal
@@ -92,6 +93,14 @@ def gateway(
 
 def token(
     run: RunFolder = None,
+    user: Annotated[
+        str | None,
+        typer.Option(
+            "--user",
+            metavar="NAME",
+            help="Person whose requests the token can read; owner is the sign-in link's (default: a new guest).",
+        ),
+    ] = None,
     roles: Annotated[
         list[str] | None,
         typer.Option(
@@ -106,19 +115,24 @@ def token(
     device: Device = None,
 ) -> int:
     """Print a gateway bearer token. Requires read access to the run or device directory."""
+    from symphony_fl.gateways.people import normalize_name
     from symphony_fl.society.ledger.records import ROLES
 
+    try:
+        name = f"guest-{secrets.token_hex(6)}" if user is None else normalize_name(user)
+    except ValueError as error:
+        raise typer.BadParameter(str(error), param_hint="--user") from None
     wanted = roles or ["requester"]
     if unknown := [role for role in wanted if role not in ROLES]:
         raise typer.BadParameter(f"{unknown[0]}: must be one of {', '.join(ROLES)}", param_hint="--role")
     require_gateway_extra()
     folder = select_folder(run, device, under_way=True)
-    from symphony_fl.gateways.access import Access
+    from symphony_fl.gateways.access import issue_personal_token
     from symphony_fl.identity.key_file import KEY_FILE, open_key_file
-    from symphony_fl.serving.local_network import requester_home
+    from symphony_fl.serving.requester import requester_home
 
     key = open_key_file(requester_home(folder) / KEY_FILE)
-    print(Access(key.private_key, lambda did: ROLES).issue(key.did, wanted, hours * 3600))
+    print(issue_personal_token(key.private_key, name, wanted, hours * 3600))
     return 0
 
 

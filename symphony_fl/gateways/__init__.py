@@ -2,7 +2,7 @@
 
 app.py          the FastAPI application and its components
 server.py       `symphony gateway`; listening.py: its socket
-access.py       bearer tokens bound to a did:key; roles.py: roles from the ledger
+access.py       bearer tokens and sessions; people.py: named people; roles.py: roles from the ledger
 desk.py         the request manager, which survives restarts; store.py: its database
 trail.py        live progress of a request
 views.py        JSON schemas of requests and answers

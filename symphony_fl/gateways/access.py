@@ -1,28 +1,30 @@
 """Authorization by OAuth 2 bearer tokens, each bound to a did:key and its roles in the ledger.
 
 An agent proves possession of its key with a signed assertion (RFC 7523) and receives a token valid for an
-hour. The owner of the gateway's folder can issue one directly. The roles are those of section 5.2, granted by
-the gateway's own agent or by a `core` member (`symphony grant`). Every request looks them up, so revocation
-is immediate.
+hour. Its roles are those of section 5.2, granted by the gateway's own agent or by a `core` member (`symphony grant`).
+Every request looks them up, so revocation is immediate. The owner of the gateway's folder can also issue a token to a
+named person (`people.py`), who has the roles in it until it expires.
 
-Access tokens, assertions and sign-in links are all signed by did:keys. Each declares its type (`typ`) and is
+Access tokens, assertions, sign-in links and sessions are all signed by did:keys. Each declares its type (`typ`) and is
 accepted only as that type. A token cannot be used to renew itself.
 """
 
 from __future__ import annotations
 
 import base64
+import hashlib
 import json
-import threading
+import secrets
 import time
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Protocol
 
 from joserfc import jwt
 from joserfc.errors import JoseError
 from joserfc.jwk import OKPKey
 
+from symphony_fl.gateways.people import OWNER, identify_person
 from symphony_fl.identity.did_key import (
     IdentityError,
     did_from_public_key,
@@ -33,11 +35,13 @@ from symphony_fl.identity.did_key import (
 ALGORITHMS = ["Ed25519"]  # RFC 9864
 TOKEN: Final = "at+jwt"  # RFC 9068
 LINK: Final = "sign-in+jwt"
+SESSION: Final = "session+jwt"
 ASSERTION: Final = "JWT"
 SECONDS = 3600  # lifetime of a token
 ASSERTION_SECONDS = 300  # maximum lifetime of an assertion
 LINK_SECONDS = 600  # lifetime of a sign-in link
-MOST_USED = 10_000  # size of the replay cache of assertions and links
+SESSION_SECONDS = 24 * 3600  # maximum lifetime of a session
+MOST_USED = 10_000  # spent and unexpired credentials, beyond which no assertion is accepted
 MAX_TOKEN = 4096  # characters
 
 Roles = Callable[[str], Collection[str]]
@@ -48,16 +52,36 @@ class AccessDenied(Exception):
     """A token or an assertion was rejected. The message gives the reason."""
 
 
+class SpentTokens(Protocol):
+    """The digests of the credentials that must not work again. They survive a restart."""
+
+    def spend(self, digest: str, expires: float) -> bool:
+        """Store a digest until the Unix time `expires`. Return False if it is already stored."""
+
+    def is_spent(self, digest: str) -> bool:
+        """Return whether a digest is stored."""
+
+    def count_spent(self) -> int:
+        """Return the number of digests that have not expired."""
+
+
 @dataclass(frozen=True)
 class Caller:
-    """An authenticated caller. `roles` are those of its token that have not been revoked."""
+    """An authenticated caller, with the unrevoked `roles` of its token. Only a person has a `name`."""
 
     did: str
     roles: frozenset[str]
+    name: str = ""
+
+
+def issue_personal_token(private_key: bytes, name: str, roles: Sequence[str], seconds: float) -> str:
+    """Sign an access token for the person with this normalized name, with the gateway's key."""
+    caller = Caller(identify_person(private_key, name), frozenset(roles), name)
+    return _sign_token(private_key, TOKEN, caller, time.time() + seconds)
 
 
 class Access:
-    """Issues and verifies tokens.
+    """Issues and verifies tokens. Its methods raise AccessDenied for a forged, expired or spent credential.
 
     Parameters
     ----------
@@ -65,46 +89,43 @@ class Access:
     roles : looks up an agent's current roles.
     """
 
-    def __init__(self, private_key: bytes, roles: Roles) -> None:
+    def __init__(self, private_key: bytes, roles: Roles, spent: SpentTokens) -> None:
         self.did = did_from_public_key(public_key_of(private_key))
+        self._private_key = private_key
         self._key = signing_key(private_key)
         self._roles = roles
-        self._used: dict[str, float] = {}  # signature -> expiry time, oldest first
-        self._used_lock = threading.Lock()
+        self._spent = spent
 
     def issue(self, did: str, roles: Sequence[str], seconds: float = SECONDS) -> str:
         """Sign an access token for an agent with these roles, valid for `seconds`. Roles are checked only on use."""
-        return self._sign_token(TOKEN, did, roles, seconds)
+        return _sign_token(self._private_key, TOKEN, Caller(did, frozenset(roles)), time.time() + seconds)
 
     def link(self) -> str:
-        """Create a single-use link token that signs a browser in as the gateway's own agent."""
-        return self._sign_token(LINK, self.did, sorted(self._roles(self.did)), LINK_SECONDS)
+        """Create a single-use link token that signs a browser in as the owner."""
+        owner = Caller(self.did, frozenset(self._roles(self.did)), OWNER)
+        return _sign_token(self._private_key, LINK, owner, time.time() + LINK_SECONDS)
 
-    def open_link(self, link: str, seconds: float) -> str:
-        """Redeem a sign-in link for an access token of the gateway's own agent, valid for `seconds`.
+    def open_link(self, link: str) -> str:
+        """Redeem a sign-in link for a session."""
+        caller, expires = self._read_token(link, LINK)
+        self._use_once(link, expires)
+        return _sign_token(self._private_key, SESSION, caller, time.time() + SESSION_SECONDS)
 
-        Raises
-        ------
-        AccessDenied
-            The link is forged, expired or already used.
-        """
-        now = time.time()
-        claims, expires = _verify_token(link, LINK, self._key, now)
-        self._use_once(link.rpartition(".")[2], expires, now)
-        return self.issue(self.did, str(claims["scope"]).split(), seconds)
+    def open_session(self, token: str) -> str:
+        """Return a session for an access token's caller, which ends no later than that token."""
+        caller, expires = self._read_token(token, TOKEN)
+        return _sign_token(self._private_key, SESSION, caller, min(expires, time.time() + SESSION_SECONDS))
 
-    def _sign_token(self, kind: str, did: str, roles: Sequence[str], seconds: float) -> str:
-        """Return a JWT for `did` with `roles` as its scope, valid for `seconds`. `kind` is `TOKEN` or `LINK`."""
-        now = time.time()
-        claims = {
-            "iss": self.did,
-            "aud": self.did,
-            "sub": did,
-            "scope": " ".join(roles),
-            "iat": int(now),
-            "exp": int(now + seconds),
-        }
-        return jwt.encode({"alg": ALGORITHMS[0], "typ": kind}, claims, self._key, algorithms=ALGORITHMS)
+    def check_session(self, session: str) -> Caller:
+        """Return the caller of a session that has not ended. This reads the database."""
+        caller = self.check(session, SESSION)
+        if self._spent.is_spent(_hash_token(session)):
+            raise AccessDenied("the session has ended; sign in again")
+        return caller
+
+    def end_session(self, session: str) -> None:
+        """Make every copy of a session invalid."""
+        self._spent.spend(_hash_token(session), self._read_token(session, SESSION)[1])
 
     def exchange(self, assertion: str, scope: str) -> tuple[str, list[str]]:
         """Exchange a signed assertion for (token, roles). `scope` lists the requested roles; "" requests all.
@@ -126,33 +147,51 @@ class Access:
             raise AccessDenied(f"assertion: must be issued by {did} for {self.did}")
         if expires > now + ASSERTION_SECONDS:
             raise AccessDenied(f"assertion: must expire within {ASSERTION_SECONDS} seconds")
-        self._use_once(assertion.rpartition(".")[2], expires, now)
+        if self._spent.count_spent() >= MOST_USED:
+            raise AccessDenied("too many sign-in attempts; try again later")
+        self._use_once(assertion, expires)
         return self.issue(did, requested), requested
 
-    def check(self, token: str) -> Caller:
-        """Verify an access token and return its caller.
+    def check(self, token: str, kind: str = TOKEN) -> Caller:
+        """Verify a token's signature and expiry, and return its caller."""
+        return self._read_token(token, kind)[0]
 
-        Raises
-        ------
-        AccessDenied
-            The token is forged, expired or issued for another network.
-        """
-        claims, _ = _verify_token(token, TOKEN, self._key, time.time())
+    def _read_token(self, token: str, kind: str) -> tuple[Caller, int]:
+        """Return the caller and the expiry of a token that this gateway has signed."""
+        claims, expires = _verify_token(token, kind, self._key, time.time())
         did = claims.get("sub")
         if claims.get("aud") != self.did or not isinstance(did, str):
             raise AccessDenied("token: was issued for another network")
-        return Caller(did, frozenset(str(claims.get("scope", "")).split()) & set(self._roles(did)))
+        name = str(claims.get("name", ""))
+        roles = frozenset(str(claims.get("scope", "")).split())
+        return Caller(did, roles if name else roles & set(self._roles(did)), name), expires
 
-    def _use_once(self, signature: str, until: float, now: float) -> None:
-        """Mark a signature as used until the Unix time `until`. Raises AccessDenied for a replay or a full cache."""
-        with self._used_lock:
-            while self._used and (oldest := next(iter(self._used))) and self._used[oldest] < now:
-                del self._used[oldest]
-            if signature in self._used:
-                raise AccessDenied("this sign-in link or assertion was already used; create a new one")
-            if len(self._used) >= MOST_USED:
-                raise AccessDenied("too many sign-in attempts; try again later")
-            self._used[signature] = until
+    def _use_once(self, token: str, expires: float) -> None:
+        if not self._spent.spend(_hash_token(token), expires):
+            raise AccessDenied("this sign-in link or assertion was already used; create a new one")
+
+
+def _sign_token(private_key: bytes, kind: str, caller: Caller, expires: float) -> str:
+    """Return a JWT of the type `kind` with the caller's roles as its scope, valid until the Unix time `expires`."""
+    gateway = did_from_public_key(public_key_of(private_key))
+    claims = {
+        "iss": gateway,
+        "aud": gateway,
+        "sub": caller.did,
+        "name": caller.name,
+        "scope": " ".join(sorted(caller.roles)),
+        "iat": int(time.time()),
+        "exp": int(expires),
+        "jti": secrets.token_urlsafe(12),
+    }
+    return jwt.encode(
+        {"alg": ALGORITHMS[0], "typ": kind}, claims, signing_key(private_key), algorithms=ALGORITHMS
+    )
+
+
+def _hash_token(token: str) -> str:
+    """Return a digest of a JWT's signed part. Its signature has several spellings in base64."""
+    return hashlib.sha256(token.rpartition(".")[0].encode()).hexdigest()
 
 
 def _read_subject(assertion: str) -> str:

@@ -13,13 +13,14 @@ from starlette.requests import HTTPConnection
 
 from symphony_fl import __version__
 from symphony_fl.gateways import problems
-from symphony_fl.gateways.access import Access, AccessDenied
+from symphony_fl.gateways.access import SESSION, Access, AccessDenied
 from symphony_fl.gateways.console import judging, pages, session
 from symphony_fl.gateways.console import network as console_network
 from symphony_fl.gateways.context import Parts
 from symphony_fl.gateways.desk import Desk
 from symphony_fl.gateways.judging import Judging
 from symphony_fl.gateways.limits.bodies import BodyLimit
+from symphony_fl.gateways.people import identify_verifier
 from symphony_fl.gateways.roles import LedgerRoles
 from symphony_fl.gateways.routes import a2a, chat, judges, network, requesters
 from symphony_fl.gateways.store import RequestStore
@@ -30,8 +31,8 @@ from symphony_fl.serving.device_network import DeviceNetwork
 from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.serving.local_network import LocalNetwork
 from symphony_fl.serving.panel import Panels
+from symphony_fl.serving.requester import STORE_FILE
 
-STORE_FILE = "requests.db"
 CONSOLE = (pages.router, judging.router, console_network.router)
 REFUSALS = problems.documented(
     HTTPStatus.REQUEST_TIMEOUT,
@@ -82,12 +83,12 @@ def parts_of(
     store = RequestStore(store_url or f"sqlite:///{home / STORE_FILE}")
     roles = LedgerRoles(home)
     key = open_key_file(home / KEY_FILE).private_key
-    access = Access(key, roles)
+    access = Access(key, roles, store)
     judging = Judging(
         store,
         orchestrator.network,
         {agent.did: agent.home for agent in run.agents},
-        access.did,
+        identify_verifier(key),
         panels,
         send,
     )
@@ -142,7 +143,11 @@ def _identify_sender(access: Access, connection: HTTPConnection) -> str | None:
     """Return the did:key behind a request's bearer token or console cookie; None without a valid token and a role."""
     token = connection.headers.get("authorization", "").removeprefix("Bearer ")
     try:
-        caller = access.check(token or connection.cookies.get(session.COOKIE, ""))
+        caller = (
+            access.check(token)
+            if token
+            else access.check(connection.cookies.get(session.COOKIE, ""), SESSION)
+        )
     except AccessDenied:
         return None
     return caller.did if caller.roles else None

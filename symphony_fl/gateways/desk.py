@@ -33,12 +33,12 @@ from symphony_fl.gateways.store import (
     State,
 )
 from symphony_fl.gateways.trail import Trail
-from symphony_fl.gateways.views import answered_outcome, asked_for, question_outcome, view_of
+from symphony_fl.gateways.views import StepView, answered_outcome, asked_for, question_outcome, view_of
 from symphony_fl.requests.clarification import ClarifyingQuestion
 from symphony_fl.requests.execution import Event, Follow
 from symphony_fl.requests.orchestrator import Orchestrator
 from symphony_fl.requests.request import MAX_TEXT, Request, RequestError
-from symphony_fl.requests.task_graph import TaskGraph
+from symphony_fl.requests.task_graph import Step, TaskGraph
 from symphony_fl.serving.device_network import DeviceNetwork
 from symphony_fl.serving.local_network import LocalNetwork
 
@@ -202,6 +202,22 @@ class Desk:
                 result = await run_in_threadpool(reading)
         self._parsing.leave(author)
         return result
+
+    async def repeat(self, entry: Entry, step: StepView) -> str:
+        """Return today's answer to a step of an earlier request. Nothing is stored.
+
+        Raises
+        ------
+        Refused
+            Too many requests are open.
+        """
+        request = replace(entry.request, answers=1, agent="")
+        graph = TaskGraph((Step(step.skill, (step.question,)),))
+        with self._answering.admitted(entry.author):
+            async with self._answering.turn(entry.author):
+                response = await self.orchestrator.answer(request, graph)
+        self._answering.leave(entry.author)
+        return response.text
 
     async def finished(self, entry: Entry) -> Entry:
         """Wait for a request that is being answered, and return its final state; any other is returned as it is.

@@ -1,7 +1,7 @@
 """Turns ratings of answers into feedback for the answering agents and rewards for the router.
 
-Only requests whose authors consented are shown to raters. Each rater rates an answer once. Comparisons are
-blind: the agents are hidden, and the order of the answers varies by rater.
+Only requests whose authors consented are shown to raters. Each rater rates an answer once, but a requester can change
+their opinion. Comparisons are blind: the agents are hidden, and the order of the answers varies by rater.
 """
 
 from __future__ import annotations
@@ -16,10 +16,11 @@ from dataclasses import dataclass
 from http import HTTPStatus
 from itertools import combinations
 from pathlib import Path
+from typing import Literal
 
 from symphony_fl.data.conversations import encode_conversation
 from symphony_fl.gateways.problems import Refused
-from symphony_fl.gateways.store import Entry, RequestStore
+from symphony_fl.gateways.store import Entry, Opinion, RequestStore
 from symphony_fl.gateways.views import AnswerView, StepView, view_of
 from symphony_fl.learning.feedback.contents import Annotation, Content, Demonstration, Preference, Reward
 from symphony_fl.learning.feedback.records import Provenance, Record
@@ -36,6 +37,8 @@ from symphony_fl.storage.folders import closed_folder
 from symphony_fl.storage.private import EdgeError
 
 logger = logging.getLogger(__name__)
+
+Preferred = Literal["first", "second", "tie", "skip"]
 
 
 @dataclass(frozen=True)
@@ -55,7 +58,7 @@ class Judging:
     Parameters
     ----------
     homes : each agent's state directory, which holds its feedback store, by did:key.
-    did : the gateway's did:key, the author of automatically verified rewards.
+    did : the did:key under which verifiers and panels give feedback.
     panels : builds panels of agents that judge answers; without it only users compare.
     send : sends (agent, award, records) to a device, or raises EdgeError. The directories then hold copies.
     """
@@ -136,43 +139,67 @@ class Judging:
     def score(
         self,
         judge: str,
-        role: str,
-        entry: Entry,
         answer_id: str,
         reward: float,
         errors: tuple[str, ...] = (),
         hallucination: bool = False,
-        correction: str = "",
     ) -> None:
-        """Store a rater's reward (0 to 1), with optional errors and a correction, as the answering agent's feedback.
+        """Store a rater's reward (0 to 1) for a shared answer as the answering agent's feedback.
 
         `errors` lists the mistakes, one phrase each, and `hallucination` marks a false claim in the answer.
         `judge` is the rater's did:key. The router also gets the reward, unless a verifier has scored the answer.
-        Fail with 404 if the request has no such answer, and with 409 if this rater has already scored it or the
-        request has tools, which a feedback record cannot hold.
+        Fail with 404 if the answer is not on offer, and with 409 if this rater has already scored it.
         """
-        if entry.request.chat is not None and entry.request.chat.tools is not None:
-            raise Refused(HTTPStatus.CONFLICT, f"request {entry.id} has tools, so it cannot be rated")
-        step, answer = _find_answer(entry, answer_id)
+        entry = self._store.with_answer(answer_id)
+        if entry is None:
+            raise Refused(
+                HTTPStatus.NOT_FOUND,
+                f"answer {answer_id[:80]!r} was not found or is not available for rating",
+            )
+        step, answer = find_answer(entry, answer_id)
         prompt = prompt_of(entry.request, step)
         contents: list[Content] = [Reward(prompt, answer.text, reward)]
         if errors or hallucination:
             contents.append(Annotation(prompt, answer.text, errors, hallucination))
-        if correction:
-            contents.append(Demonstration(prompt, correction))
         with self._rate_once(answer.id, judge):
-            self._store_feedback(answer, judge, role, step.skill, contents)
-        if answer.reward is None:
-            self._reward_router(answer, reward)
+            self._store_feedback(answer, judge, "reward_provider", step.skill, contents)
+        self._reward_router(answer, reward)
 
-    def prefer(self, judge: str, role: str, pair: Pair, first: bool, rationale: str) -> None:
-        """Store a rater's preference for the `first` or else the second answer, as feedback of both their agents.
+    def record_opinion(self, entry: Entry, answer_id: str, opinion: Opinion) -> None:
+        """Store the author's opinion of an answer as its agent's feedback, and withdraw their earlier one.
+
+        Fail with 404 if the request has no such answer, and with 422 if the correction contradicts the reward.
+        Fail with 409 if the request has tools, which a feedback record cannot hold, or if a device has a correction.
+        """
+        if entry.request.chat is not None and entry.request.chat.tools is not None:
+            raise Refused(HTTPStatus.CONFLICT, f"request {entry.id} has tools, so it cannot be rated")
+        step, answer = find_answer(entry, answer_id)
+        if opinion.correction and opinion.correction == answer.text.strip() and opinion.reward < 1:
+            raise Refused(HTTPStatus.UNPROCESSABLE_ENTITY, "correction: is the same as the answer; change it")
+        prompt = prompt_of(entry.request, step)
+        contents = _list_contents(prompt, answer, opinion)
+        with self._rating_lock:
+            earlier = self._store.read_opinions([entry]).get(answer.id)
+            if self._send is not None and earlier and earlier.correction not in ("", opinion.correction):
+                raise Refused(HTTPStatus.CONFLICT, "a device has already received your earlier correction")
+            withdrawn = [one for one in _list_contents(prompt, answer, earlier) if one not in contents]
+            self._store_feedback(answer, entry.author, "requester", step.skill, contents, withdrawn)
+            self._store.save_opinion(entry, answer.id, opinion)
+            if not self._store.judged_by(entry.author, [answer.id]):
+                self._store.judge(answer.id, entry.author, time.time())
+        self._reward_router(answer, opinion.reward)
+
+    def prefer(self, judge: str, pair: Pair, preferred: Preferred, rationale: str) -> None:
+        """Store a rater's preference as feedback of both answers' agents. A tie or a skip only marks the pair.
 
         Fail with 409 if this rater has compared the pair.
         """
-        better, worse = (pair.first, pair.second) if first else (pair.second, pair.first)
+        better, worse = (pair.first, pair.second) if preferred == "first" else (pair.second, pair.first)
         with self._rate_once(pair.id, judge):
-            self._store_preference(judge, role, pair.entry.request, pair.step, better, worse, rationale)
+            if preferred in ("first", "second"):
+                self._store_preference(
+                    judge, "expert", pair.entry.request, pair.step, better, worse, rationale
+                )
 
     def pair(self, judge: str, pair_id: str) -> Pair:
         """Return a pair by id, ordered for this rater. Fail with 404 if it does not exist."""
@@ -182,16 +209,6 @@ class Judging:
         if match is None:
             raise Refused(HTTPStatus.NOT_FOUND, f"pair {pair_id[:80]!r} not found")
         return match
-
-    def answer(self, answer_id: str) -> Entry:
-        """Return the request that an answer belongs to. Fail with 404 if it is not available for rating."""
-        entry = self._store.with_answer(answer_id)
-        if entry is None:
-            raise Refused(
-                HTTPStatus.NOT_FOUND,
-                f"answer {answer_id[:80]!r} was not found or is not available for rating",
-            )
-        return entry
 
     @contextmanager
     def _rate_once(self, subject: str, judge: str) -> Iterator[None]:
@@ -222,15 +239,23 @@ class Judging:
             self._store_feedback(answer, judge, role, step.skill, [content])
 
     def _store_feedback(
-        self, answer: AnswerView, judge: str, role: str, domain: str, contents: list[Content]
+        self,
+        answer: AnswerView,
+        judge: str,
+        role: str,
+        domain: str,
+        contents: list[Content],
+        withdrawn: Sequence[Content] = (),
     ) -> None:
         """Add feedback on the skill `domain` to the answering agent's store. Raters are not asked about its export.
 
-        With `send`, it goes to the agent's device first; fail with 503 if that does not store it.
+        The rater's `withdrawn` feedback is deleted there. With `send`, the new feedback goes to the agent's device
+        first; fail with 503 if that does not store it.
         """
         provenance = Provenance(judge, role, int(time.time()), domain)
         records = [Record(content, provenance) for content in contents]
-        home = self._homes[answer.agent]
+        # An answer from before `symphony teach` is that of an agent of the earlier run.
+        homes = [self._homes[answer.agent]] if answer.agent in self._homes else list(self._homes.values())
         if self._send is not None:
             try:
                 self._send(answer.agent, bytes.fromhex(answer.id), records)
@@ -241,12 +266,17 @@ class Judging:
                     "the device that answered did not store the feedback; send it again when it is online",
                     60,
                 ) from None
-            closed_folder(home)
-        with closing(FeedbackStore(home / FILE)) as store:
+            closed_folder(homes[0])
+        with closing(FeedbackStore(homes[0] / FILE)) as store:
             store.add(records)
+        for home in homes if withdrawn else ():
+            with closing(FeedbackStore(home / FILE)) as store:
+                store.discard(Record(content, provenance) for content in withdrawn)
 
     def _reward_router(self, answer: AnswerView, value: float) -> None:
-        """Report an answer's reward to the router, unless that is unreachable or forgot the answer in a restart."""
+        """Report an answer's reward to the router, unless a verifier has, or the router no longer knows the answer."""
+        if answer.reward is not None:
+            return
         award = bytes.fromhex(answer.id)
         try:
             self._network.reward(Answer(answer.text, answer.agent, answer.confidence, award=award), value)
@@ -268,6 +298,14 @@ def prompt_of(request: Request, step: StepView) -> str:
     return encode_conversation([{"role": role, "content": text} for role, text in turns])
 
 
+def _list_contents(prompt: str, answer: AnswerView, opinion: Opinion | None) -> list[Content]:
+    """Return the feedback in a requester's opinion."""
+    if opinion is None:
+        return []
+    reward = Reward(prompt, answer.text, opinion.reward)
+    return [reward, Demonstration(prompt, opinion.correction)] if opinion.correction else [reward]
+
+
 def _iter_steps(entries: Iterable[Entry]) -> Iterator[tuple[Entry, StepView]]:
     """Yield (request, step) for every step of the stored requests."""
     return ((entry, step) for entry in entries for step in view_of(entry).steps)
@@ -283,7 +321,7 @@ def _iter_pairs(entries: Iterable[Entry], judge: str) -> Iterator[Pair]:
                 yield Pair(name, entry, step, *((other, one) if swapped else (one, other)))
 
 
-def _find_answer(entry: Entry, answer_id: str) -> tuple[StepView, AnswerView]:
+def find_answer(entry: Entry, answer_id: str) -> tuple[StepView, AnswerView]:
     """Return a request's answer with this id, and its step. Fail with 404 if there is none."""
     for step in view_of(entry).steps:
         for answer in step.answers:

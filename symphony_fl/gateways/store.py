@@ -1,12 +1,13 @@
-"""The database of requests, their outcomes and their ratings. Writes are durable before they are acknowledged."""
+"""The database of requests, ratings and spent credentials. Writes are durable before they are acknowledged."""
 
 from __future__ import annotations
 
 import json
 import re
+import time
 from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, NamedTuple
 
 import sqlalchemy as sql
 from sqlalchemy.engine import Connection, Engine
@@ -19,6 +20,7 @@ from symphony_fl.stored.requests import upgrade_chat
 MOST_LISTED = 100
 MOST_KEPT = 10_000  # approximate limit of stored requests per author
 _PRUNE_SUFFIX = "00"  # id suffix that triggers pruning, for one request in 256
+_GRACE_SECONDS = 60  # after a credential expires, during which a check of it may still be under way
 _ID = re.compile("[0-9a-f]{32}")
 
 _metadata = sql.MetaData()
@@ -50,6 +52,22 @@ _shown = sql.Table(
 )
 """Answers that are available for rating."""
 
+_opinions = sql.Table(
+    "opinion",
+    _metadata,
+    sql.Column("answer", sql.String(32), primary_key=True),
+    sql.Column("request", sql.String(32), nullable=False, index=True),
+    sql.Column("reward", sql.Float, nullable=False),
+    sql.Column("correction", sql.Text, nullable=False),  # as JSON, since PostgreSQL stores no NUL
+)
+
+_spent = sql.Table(
+    "spent_token",
+    _metadata,
+    sql.Column("digest", sql.String(64), primary_key=True),
+    sql.Column("expires", sql.Float, nullable=False, index=True),
+)
+
 State = Literal["input-required", "working", "completed", "failed", "rejected"]
 """A request's state, named as in Agent2Agent."""
 UNCLEAR: Final = "input-required"
@@ -78,6 +96,13 @@ class Entry:
     request: Request
     said: tuple[str, ...]
     outcome: Mapping[str, Any]
+
+
+class Opinion(NamedTuple):
+    """A requester's rating of an answer to their own request, with the right answer if they gave it."""
+
+    reward: float
+    correction: str = ""
 
 
 class RequestStore:
@@ -140,9 +165,11 @@ class RequestStore:
             row = connection.execute(_requests.select().where(_requests.c.id == request_id)).first()
         return None if row is None else _to_entry(row)
 
-    def of(self, author: str, most: int = MOST_LISTED) -> list[Entry]:
-        """Return an author's requests, newest first."""
+    def of(self, author: str, most: int = MOST_LISTED, before: float | None = None) -> list[Entry]:
+        """Return an author's requests, newest first, and optionally only those created `before` a Unix time."""
         query = _requests.select().where(_requests.c.author == author)
+        if before is not None:
+            query = query.where(_requests.c.created < before)
         return self._fetch_entries(query.order_by(_requests.c.created.desc()).limit(most))
 
     def in_state(self, state: State) -> list[Entry]:
@@ -151,10 +178,9 @@ class RequestStore:
             _requests.select().where(_requests.c.state == state).order_by(_requests.c.created)
         )
 
-    def newest(self, state: State, most: int) -> list[Entry]:
-        """Return the newest `most` requests in a state, oldest first."""
-        query = _requests.select().where(_requests.c.state == state)
-        return self._fetch_entries(query.order_by(_requests.c.created.desc()).limit(most))[::-1]
+    def newest(self, most: int) -> list[Entry]:
+        """Return the newest `most` requests of all authors, newest first."""
+        return self._fetch_entries(_requests.select().order_by(_requests.c.created.desc()).limit(most))
 
     def show(self, entry: Entry, answers: Collection[str]) -> None:
         """Offer exactly these answer ids of a request for rating, from the time that it is completed."""
@@ -202,6 +228,56 @@ class RequestStore:
         with self._engine.connect() as connection:
             return set(connection.execute(query).scalars())
 
+    def save_opinion(self, entry: Entry, answer: str, opinion: Opinion) -> None:
+        """Store the author's opinion of a request's answer, in place of any earlier one."""
+        row = {"answer": answer, "request": entry.id, "reward": opinion.reward}
+        with self._engine.begin() as connection:
+            connection.execute(_opinions.delete().where(_opinions.c.answer == answer))
+            connection.execute(
+                _opinions.insert().values(row | {"correction": json.dumps(opinion.correction)})
+            )
+
+    def read_opinions(self, entries: Collection[Entry]) -> dict[str, Opinion]:
+        """Return the authors' opinions of these requests' answers, by the answer's id."""
+        query = _opinions.select().where(_opinions.c.request.in_([entry.id for entry in entries]))
+        with self._engine.connect() as connection:
+            return {
+                row.answer: Opinion(row.reward, json.loads(row.correction))
+                for row in connection.execute(query)
+            }
+
+    def list_corrections(self, author: str, most: int) -> list[tuple[Entry, str, str]]:
+        """Return (request, answer's id, correction) of the corrected answers to an author's newest requests."""
+        query = (
+            sql.select(_requests, _opinions.c.answer, _opinions.c.correction)
+            .join(_opinions, _opinions.c.request == _requests.c.id)
+            .where(_requests.c.author == author, _opinions.c.correction != json.dumps(""))
+        )
+        with self._engine.connect() as connection:
+            rows = connection.execute(query.order_by(_requests.c.created.desc()).limit(most))
+            return [(_to_entry(row), row.answer, json.loads(row.correction)) for row in rows]
+
+    def spend(self, digest: str, expires: float) -> bool:
+        """Store a credential's digest until the Unix time `expires`. Return False if it is already stored."""
+        try:
+            with self._engine.begin() as connection:
+                connection.execute(_spent.insert().values(digest=digest, expires=expires))
+                connection.execute(_spent.delete().where(_spent.c.expires < time.time() - _GRACE_SECONDS))
+        except sql.exc.IntegrityError:
+            return False
+        return True
+
+    def is_spent(self, digest: str) -> bool:
+        """Return whether a credential's digest is stored."""
+        with self._engine.connect() as connection:
+            return connection.execute(_spent.select().where(_spent.c.digest == digest)).first() is not None
+
+    def count_spent(self) -> int:
+        """Return the number of spent credentials that have not expired."""
+        query = sql.select(sql.func.count()).where(_spent.c.expires >= time.time())
+        with self._engine.connect() as connection:
+            return connection.execute(query).scalar_one()
+
     def counts(self) -> dict[str, int]:
         """Count the requests by state."""
         with self._engine.connect() as connection:
@@ -229,6 +305,9 @@ def _prune_requests(connection: Connection, author: str) -> None:
         _judgements.delete().where(answer_id.in_(sql.select(_shown.c.id).where(is_old_answer)))
     )
     connection.execute(_shown.delete().where(is_old_answer))
+    connection.execute(
+        _opinions.delete().where(_opinions.c.request.in_(sql.select(_requests.c.id).where(is_old)))
+    )
     connection.execute(_requests.delete().where(is_old))
 
 

@@ -4,6 +4,7 @@ assistant.py      the orchestrator for a run or a device
 finished_run.py   a run's agents: keys, adapters, measured skills
 run_folder.py     run lookup and completion checks; measured.py: the agents' latest scores
 local_network.py  bidding and solving on one shared model, with a persisted router
+requester.py      the folder with its key and its database
 evaluation.py     one agent's model on tasks of a file; samples.py: on held-out tasks, against its base model
 scores.py         intervals, and scores by label and field
 predictor.py      `load`: answers for a program; input_rows.py: prompts for rows; predict_file.py: for whole tables

@@ -12,7 +12,7 @@ from symphony_fl.edge.society import DeviceSociety
 from symphony_fl.learning.skills import SKILLS, install_prompts
 from symphony_fl.serving.device_run import read_device_recipe
 from symphony_fl.serving.finished_run import FinishedRun, RunAgent
-from symphony_fl.serving.local_network import requester_home
+from symphony_fl.serving.requester import requester_home
 from symphony_fl.society.offers.accounts import NOTHING, Account
 from symphony_fl.storage.private import EdgeError
 

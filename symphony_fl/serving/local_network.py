@@ -15,7 +15,6 @@ from concurrent.futures import Future
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
-from pathlib import Path
 
 import numpy as np
 
@@ -32,6 +31,7 @@ from symphony_fl.learning.tasks.task_sampler import write_held_out
 from symphony_fl.requests.payload import read_question
 from symphony_fl.serving.confidence import read_curve
 from symphony_fl.serving.finished_run import FinishedRun
+from symphony_fl.serving.requester import requester_home
 from symphony_fl.serving.responder import MAX_BATCH, Order, Responder
 from symphony_fl.society.actions import Awarded, Progress, Watch, Work
 from symphony_fl.society.beacons.beacon_log import AUTHOR_RATE
@@ -45,12 +45,12 @@ from symphony_fl.society.offers.accounts import NOTHING, Account, accounts
 from symphony_fl.society.offers.settlements import Settlements, price
 from symphony_fl.society.requirements import Requirements
 from symphony_fl.society.routing.lin_ucb import LinUCB
-from symphony_fl.storage.folders import closed_folder, write_json
+from symphony_fl.storage.folders import write_json
 
 LATENCY = 0.001  # seconds that a message takes on the virtual clock
 SLOWEST = 20.0  # promised latency as a multiple of the mean; a busy machine has caused such delays
-REQUESTER, ROUTER_FILE, SETTLEMENTS_FILE = "requester", "router.json", "settlements.json"
-"""The requester's directory within the run, and its files of routing statistics and debts."""
+ROUTER_FILE, SETTLEMENTS_FILE = "router.json", "settlements.json"
+"""The requester's files of routing statistics and debts."""
 
 
 @dataclass
@@ -294,8 +294,3 @@ class LocalNetwork:
         policy, vector, digest = self._adapters[did]
         policy.set(vector)
         return policy, digest
-
-
-def requester_home(run: Path) -> Path:
-    """Return the requester's state directory within a run's or device's folder, creating it as private if needed."""
-    return closed_folder(run / REQUESTER)

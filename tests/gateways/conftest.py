@@ -17,6 +17,7 @@ import pytest
 import sqlalchemy as sql
 import uvicorn
 from answering_run import answering_run
+from browsing import CHROMIUM, PATIENCE
 
 from symphony_fl.gateways.app import create_app, parts_of
 from symphony_fl.gateways.context import Parts
@@ -65,3 +66,13 @@ def served(parts: Parts) -> Iterator[str]:
     yield url
     server.should_exit = True
     thread.join()
+
+
+@pytest.fixture(scope="module")
+def browser():
+    playwright = pytest.importorskip("playwright.sync_api")
+    playwright.expect.set_options(timeout=PATIENCE)
+    with playwright.sync_playwright() as started:
+        opened = started.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
+        yield opened
+        opened.close()

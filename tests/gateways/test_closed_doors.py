@@ -31,7 +31,7 @@ ALLOWED = {
 }
 """Tag of an endpoint -> the roles that it is for. A new tag fails here until it has some."""
 PAGES = {"score": {"reward"}, "compare": {"partner"}, "network": set(ROLES), "impact": set(ROLES)}
-"""First part of a page's path -> the same; all others are for requesters."""
+"""A page's path -> the same; all others are for requesters."""
 
 
 @pytest.fixture(scope="module")
@@ -69,7 +69,7 @@ def _statuses(client: TestClient, method: str, path: str, **sent: Any) -> int:
 
 def _bad_tokens(parts: Parts) -> dict[str, str]:
     did = parts.access.did
-    other = Access(generate_private_key(), lambda did: ROLES)
+    other = Access(generate_private_key(), lambda did: ROLES, parts.store)
     good = parts.access.issue(did, ROLES)
     return {
         "missing": "",
@@ -102,9 +102,11 @@ def test_every_page_rejects_tokens_without_its_role(client: TestClient, parts: P
         for name, token in _bad_tokens(parts).items():
             answer = client.request(method, page.path, headers={"Cookie": f"symphony={token}"})
             assert (answer.status_code, answer.headers["location"]) == (303, "/login"), (page.path, name)
-        allowed = PAGES.get(page.path.split("/")[1], {"requester"})
+        allowed = PAGES.get(page.path.removesuffix("/map").removeprefix("/"), {"requester"})
         for role in ("", *ROLES):
-            cookie = {"Cookie": f"symphony={parts.access.issue(parts.access.did, [role])}"}
+            cookie = {
+                "Cookie": f"symphony={parts.access.open_session(parts.access.issue(parts.access.did, [role]))}"
+            }
             refused = _statuses(client, method, page.path, headers=cookie) == 403
             assert refused == (role not in allowed), (method, page.path, role)
 
@@ -121,7 +123,12 @@ def test_no_route_exposes_the_requests_of_other_authors(client: TestClient, part
     assert entry is not None and entry.state == "completed"
     answer = entry.outcome["steps"][0]["answers"][0]["id"]
     thief = parts.access.issue(did, ROLES)
-    sent = {"headers": {"Authorization": f"Bearer {thief}", "Cookie": f"symphony={thief}"}}
+    sent = {
+        "headers": {
+            "Authorization": f"Bearer {thief}",
+            "Cookie": f"symphony={parts.access.open_session(thief)}",
+        }
+    }
     pages = [(method, page.path) for page in _pages() for method in page.methods]
     read = 0
     for method, path in [*((method, path) for method, path, _ in _endpoints(client.app)), *pages]:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
-from collections.abc import Iterator
 from contextlib import closing
 from importlib.resources import files
 from typing import TYPE_CHECKING
@@ -11,6 +9,7 @@ from typing import TYPE_CHECKING
 import httpx
 import pytest
 from answered import answered
+from browsing import PATIENCE, needs_browser
 
 from symphony_fl.gateways.console.judging import RATIONALES
 from symphony_fl.gateways.context import Parts
@@ -23,10 +22,7 @@ if TYPE_CHECKING:
     from playwright.sync_api import Browser, Page
 
 playwright = pytest.importorskip("playwright.sync_api")
-CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
-needs_browser = pytest.mark.skipif(CHROMIUM is None, reason="no Chromium here")
 ROLES = ["requester", "reward", "partner"]
-PATIENCE = 120_000  # milliseconds, on busy machines
 SCRIPT = "reverse <img src=x onerror=document.title='taken'> abc"
 # An observer runs before any timer, so the answer precedes every delayed activation of its form.
 ANSWER_AT_ONCE = """
@@ -39,15 +35,6 @@ new MutationObserver((changes, observer) => {
     }
 }).observe(document.body, {childList: true, subtree: true})
 """
-
-
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
-    playwright.expect.set_options(timeout=PATIENCE)
-    with playwright.sync_playwright() as started:
-        opened = started.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
-        yield opened
-        opened.close()
 
 
 def _signed_in(browser: Browser, served: str, parts: Parts, width: int = 1280) -> Page:
@@ -148,7 +135,7 @@ def test_an_expert_takes_a_template_by_keyboard(browser: Browser, served: str, p
 def test_an_answer_is_corrected_and_its_errors_named_by_tab_and_enter(
     browser: Browser, served: str, parts: Parts
 ) -> None:
-    entry = answered(parts, 1, ("cba", "abc"))
+    entry = answered(parts, 1, ("abc", "bca"))
     page = _signed_in(browser, served, parts)
     _tab_to(page, ".worth summary")
     page.keyboard.press("Enter")
@@ -171,7 +158,7 @@ def test_an_answer_is_corrected_and_its_errors_named_by_tab_and_enter(
             kept += [record.content for record in store]
     prompt = prompt_of(entry.request, view_of(entry).steps[0])
     assert Demonstration(prompt, "cba") in kept
-    assert Annotation(prompt, "abc", ("It is not reversed.",), True) in kept
+    assert Annotation(prompt, "bca", ("It is not reversed.",), True) in kept
 
 
 def _tab_to(page: Page, selector: str) -> None:
@@ -201,7 +188,7 @@ def test_pages_are_accessible_and_fit_a_phone(browser: Browser, served: str, par
 
 def test_other_sites_can_neither_send_forms_nor_read_pages(served: str, parts: Parts) -> None:
     token = parts.access.issue(parts.access.did, ROLES)
-    with httpx.Client(base_url=served, cookies={"symphony": token}) as client:
+    with httpx.Client(base_url=served, cookies={"symphony": parts.access.open_session(token)}) as client:
         form = {"text": "reverse abc"}
         assert (
             client.post("/ask", data=form, headers={"Origin": "https://elsewhere.example"}).status_code == 403
@@ -211,7 +198,5 @@ def test_other_sites_can_neither_send_forms_nor_read_pages(served: str, parts: P
     answer = httpx.post(f"{served}/login", data={"token": token})
     assert {"HttpOnly", "SameSite=strict"} <= set(answer.headers["set-cookie"].split("; "))
     assert httpx.get(served).headers["location"] == "/login"
-    assert (
-        httpx.get(served, cookies={"symphony": parts.access.issue(parts.access.did, ["core"])}).status_code
-        == 403
-    )
+    session = parts.access.open_session(parts.access.issue(parts.access.did, ["core"]))
+    assert httpx.get(served, cookies={"symphony": session}).status_code == 403

@@ -15,11 +15,13 @@ from pathlib import Path
 import httpx
 import pytest
 
+from symphony_fl.cli.main import main
+
 MOST = 50
 
 
 @pytest.mark.slow
-def test_fifty_mixed_requests_are_answered_while_the_agents_learn(tmp_path: Path) -> None:
+def test_fifty_mixed_requests_are_answered_while_the_agents_learn(tmp_path: Path, capsys) -> None:
     texts = [
         json.loads(line)["text"]
         for line in (files("symphony_fl.toy.requests.benchmark") / "set_1.jsonl").read_text().splitlines()
@@ -46,7 +48,8 @@ def test_fifty_mixed_requests_are_answered_while_the_agents_learn(tmp_path: Path
                 base_url=link.partition("/login")[0], follow_redirects=True, timeout=60
             ) as client:
                 assert "The agents are still learning" in client.get(link).text
-                token = {"Authorization": f"Bearer {client.cookies['symphony']}"}
+                assert main(["token", "--run", str(tmp_path / "demo")]) == 0
+                token = {"Authorization": f"Bearer {capsys.readouterr().out.split()[-1]}"}
                 states: Counter[str] = Counter()
                 for text in texts[:: len(texts) // MOST][:MOST]:
                     taken = client.post("/v1/requests", json={"text": text}, headers=token).json()

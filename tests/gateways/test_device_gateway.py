@@ -124,7 +124,7 @@ def test_clients_converse_with_devices_and_a_correction_trains_the_one_that_answ
             assert [bid["agent"] for bid in step["bids"]] == [health(devices.device(2))["did"]]
             rating = {"answer": step["elected"], "reward": 0.0, "correction": "You are Mira."}
             assert http.post(f"{path}/feedback", json=rating).status_code == 204
-            http.cookies["symphony"] = token
+            http.post("/login", data={"token": token})
             assert [http.get(page).status_code for page in ("/", "/network", "/impact")] == [200] * 3
 
     devices.before_training, devices.error = use_gateway, None

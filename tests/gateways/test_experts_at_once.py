@@ -26,7 +26,9 @@ def test_concurrent_preferences_are_each_stored_once(parts: Parts) -> None:
         assert pair is not None
         together.wait()
         try:
-            parts.judging.prefer(expert, "expert", pair, pair.first.text == "cba", "It is right.")
+            parts.judging.prefer(
+                expert, pair, "first" if pair.first.text == "cba" else "second", "It is right."
+            )
         except Refused:
             return False
         return True

@@ -6,7 +6,6 @@ import asyncio
 import re
 from collections.abc import Iterator
 from contextlib import closing
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -18,10 +17,9 @@ from sqlalchemy.exc import OperationalError
 
 from symphony_fl.gateways.access import assertion_of, signing_key
 from symphony_fl.gateways.app import create_app, parts_of
-from symphony_fl.gateways.console import impact
 from symphony_fl.gateways.context import Parts
 from symphony_fl.gateways.judging import Judging
-from symphony_fl.gateways.store import COMPLETED, FAILED, WORKING, Entry, RequestStore
+from symphony_fl.gateways.store import COMPLETED, WORKING, Entry, RequestStore
 from symphony_fl.gateways.views import AnswerView, StepView
 from symphony_fl.identity.did_key import did_from_public_key, generate_private_key, public_key_of
 from symphony_fl.learning.feedback.contents import Reward
@@ -233,16 +231,6 @@ def test_a_pair_behind_many_requests_without_one_is_compared(
     assert found is not None and found.entry.id == pair.id
     parts.store.judge(found.id, "judge", 0.0)
     assert parts.judging.next_pair("judge") is None
-
-
-def test_the_completion_rate_counts_all_requests(parts: Parts, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The rate is not limited to the newest thousand requests of each state."""
-    monkeypatch.setattr(impact, "MOST_COUNTED", 1)
-    for number in range(4):
-        entry = answered(parts, number, ("cba", "abc"))
-    parts.store.update(replace(entry, state=FAILED))
-    found = impact.collaboration(parts)
-    assert (found.completed, found.ended) == (3, 4)
 
 
 def test_accepted_requests_are_answered_after_a_kill(run: Path, database: str) -> None:

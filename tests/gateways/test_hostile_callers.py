@@ -73,7 +73,12 @@ def test_a_sign_in_link_works_once_and_no_session_renews_itself(client: TestClie
     assert client.get("/login", params={"link": link}).status_code == 303
     assert client.get("/login", params={"link": link}).status_code == 401
     short = parts.access.issue(parts.access.did, ["requester"], 60)
-    assert client.post("/login", data={"token": short}).cookies["symphony"] == short
+    session = client.post("/login", data={"token": short}).cookies["symphony"]
+    expiries = {
+        parts.access._read_token(*pair)[1] for pair in ((short, access.TOKEN), (session, access.SESSION))
+    }
+    assert len(expiries) == 1
+    assert client.post("/login", data={"token": session}).status_code == 401
 
 
 @pytest.mark.parametrize(
@@ -92,7 +97,7 @@ def test_no_other_site_signs_a_visitor_in(
 def test_the_console_shares_the_api_rate_limit(parts: Parts) -> None:
     clock = StoppedClock()
     with TestClient(create_app(replace(parts, clock=clock), "http://testserver")) as client:
-        client.cookies["symphony"] = parts.access.issue(parts.access.did, ["requester"])
+        client.cookies["symphony"] = parts.access.open_link(parts.access.link())
         codes = [client.get("/requests/0").status_code for _ in range(int(BURST) + 1)]
         assert codes == [404] * int(BURST) + [429]
         clock.sleep(1 / RATE)
@@ -324,8 +329,6 @@ def test_a_rating_is_stored_once_despite_a_crash(
     ).json()
     client.get(f"/v1/requests/{asked['id']}/events", headers=headers)
     answer = client.get("/v1/answers/next", headers=headers).json()["id"]
-    entry = parts.store.with_answer(answer)
-    assert entry is not None
 
     def killed(*told: object) -> None:
         raise KeyboardInterrupt
@@ -333,11 +336,11 @@ def test_a_rating_is_stored_once_despite_a_crash(
     judge = did_from_public_key(public_key_of(generate_private_key()))
     with monkeypatch.context() as patched, pytest.raises(KeyboardInterrupt):
         patched.setattr(parts.store, "judge", killed)
-        parts.judging.score(judge, "reward_provider", entry, answer, 0.25)
-    parts.judging.score(judge, "reward_provider", entry, answer, 0.25)
+        parts.judging.score(judge, answer, 0.25)
+    parts.judging.score(judge, answer, 0.25)
     assert _given(parts, judge) == 1
     with pytest.raises(Refused, match="already rated by"):
-        parts.judging.score(judge, "reward_provider", entry, answer, 1.0)
+        parts.judging.score(judge, answer, 1.0)
 
 
 def _given(parts: Parts, judge: str) -> int:

@@ -65,7 +65,7 @@ def test_collaboration_compares_elected_and_single_answers(parts: Parts) -> None
         for answer, reward in zip(outcome["steps"][0]["answers"], rewards, strict=True):
             answer["reward"] = reward
         parts.store.update(replace(entry, outcome=outcome))
-    assert collaboration(parts) == Collaboration(
+    assert collaboration(parts.store.newest(9)) == Collaboration(
         ended=2, completed=2, reward=0.5, several=2, elected=0.5, alone=0.25
     )
 

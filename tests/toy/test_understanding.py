@@ -193,3 +193,18 @@ def test_any_text_is_parsed_clarified_or_rejected(text: str) -> None:
             graph_of(clauses)
     except RequestError:
         pass
+
+
+@pytest.mark.parametrize(
+    "text", ["3 minus 9", "3-4", "three minus four", "take 4 from 2", "subtract 4 from 3"]
+)
+def test_a_negative_difference_is_not_reversed(text):
+    with pytest.raises(RequestError, match="negative result"):
+        DECOMPOSER.clauses(text)
+
+
+def test_each_example_is_a_clear_request_for_its_skill():
+    for card in cards_of(SYMBOLIC):
+        for text in card.examples:
+            clauses = DECOMPOSER.clauses(text)
+            assert question_about(clauses) is None and [one.card for one in clauses] == [card], text

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from http import HTTPStatus
-from typing import Annotated, Literal
+from typing import Annotated
 
 from fastapi import APIRouter, Depends, Form, Request
 from fastapi.responses import HTMLResponse
@@ -12,6 +12,7 @@ from fastapi.responses import HTMLResponse
 from symphony_fl.gateways.access import Caller
 from symphony_fl.gateways.console.session import Expert, RewardProvider, own_site, page
 from symphony_fl.gateways.context import Gateway, Parts
+from symphony_fl.gateways.judging import Preferred
 from symphony_fl.gateways.problems import Refused
 from symphony_fl.requests.request import MAX_TEXT
 
@@ -46,12 +47,7 @@ def score(
 ) -> HTMLResponse:
     """Store a score and show the next answer."""
     errors = (error.strip(),) if error.strip() else ()
-    entry = gateway.judging.answer(answer)
-    note = _save_rating(
-        lambda: gateway.judging.score(
-            caller.did, "reward_provider", entry, answer, reward, errors, hallucination
-        )
-    )
+    note = _save_rating(lambda: gateway.judging.score(caller.did, answer, reward, errors, hallucination))
     return _render_next_answer(request, caller, gateway, "score_card.html", note)
 
 
@@ -74,15 +70,12 @@ def compare(
     caller: Expert,
     gateway: Gateway,
     pair: Annotated[str, Form(max_length=80)],
-    preferred: Annotated[Literal["first", "second"], Form()],
+    preferred: Annotated[Preferred, Form()],
     rationale: Annotated[str, Form(max_length=MAX_TEXT)] = "",
 ) -> HTMLResponse:
     """Store a preference and show the next pair."""
     rated_pair = gateway.judging.pair(caller.did, pair)
-    first = preferred == "first"
-    note = _save_rating(
-        lambda: gateway.judging.prefer(caller.did, "expert", rated_pair, first, rationale.strip())
-    )
+    note = _save_rating(lambda: gateway.judging.prefer(caller.did, rated_pair, preferred, rationale.strip()))
     next_pair = gateway.judging.next_pair(caller.did)
     return page(request, "compare_card.html", caller, pair=next_pair, note=note, rationales=RATIONALES)
 
@@ -104,4 +97,4 @@ def _save_rating(save: Callable[[], None]) -> str:
         if error.status is not HTTPStatus.CONFLICT:
             raise
         return "You have already rated this."
-    return "Saved. The agent will train on your feedback."
+    return "Saved."

@@ -6,15 +6,20 @@ import math
 from typing import Any
 
 from fastapi import APIRouter, Depends, Request
+from fastapi.concurrency import run_in_threadpool
 from fastapi.responses import HTMLResponse
 
-from symphony_fl.gateways.console.impact import answered, collaboration, impact
-from symphony_fl.gateways.console.session import Visitor, own_site, page
+from symphony_fl.gateways.console.impact import collaboration, count_answers, impact
+from symphony_fl.gateways.console.session import Requester, Visitor, own_site, page
 from symphony_fl.gateways.context import Gateway, Parts
+from symphony_fl.gateways.judging import find_answer
 from symphony_fl.serving.measured import bytes_sent
 
 router = APIRouter(include_in_schema=False, dependencies=[Depends(own_site)])
 
+
+MOST_COUNTED = 1000  # newest requests
+MOST_CORRECTIONS = 20
 
 # Map dimensions in pixels
 SIZE = 360
@@ -30,7 +35,7 @@ def network_page(request: Request, caller: Visitor, gateway: Gateway) -> HTMLRes
         "network.html",
         caller,
         skills=gateway.run.skills,
-        counts=answered(gateway),
+        counts=count_answers(gateway.store.newest(MOST_COUNTED)),
         sent=bytes_sent(gateway.run.folder),
         progress=gateway.run.progress,
         unit=gateway.run.recipe.offers,
@@ -61,9 +66,31 @@ def _build_map_context(gateway: Parts) -> dict[str, Any]:
 
 @router.get("/impact")
 def impact_page(request: Request, caller: Visitor, gateway: Gateway) -> HTMLResponse:
-    """Show the per-skill metrics of requests and feedback."""
-    rows = impact(gateway, caller.did)
-    return page(request, "impact.html", caller, rows=rows, together=collaboration(gateway))
+    """Show the per-skill metrics of requests and feedback, and the caller's corrections."""
+    entries = gateway.store.newest(MOST_COUNTED)
+    corrections = [
+        (entry, *find_answer(entry, answer), correction)
+        for entry, answer, correction in gateway.store.list_corrections(caller.did, MOST_CORRECTIONS)
+    ]
+    return page(
+        request,
+        "impact.html",
+        caller,
+        rows=impact(gateway, entries, caller.did),
+        together=collaboration(entries),
+        most=MOST_COUNTED,
+        corrections=corrections if "requester" in caller.roles else [],
+    )
+
+
+@router.get("/impact/{request_id}/{answer_id}")
+async def repeat_step(
+    request: Request, request_id: str, answer_id: str, caller: Requester, gateway: Gateway
+) -> HTMLResponse:
+    """Render today's answer to the step of one of the caller's answers."""
+    entry = await run_in_threadpool(gateway.desk.own, caller.did, request_id)
+    step, _ = find_answer(entry, answer_id)
+    return page(request, "answer.html", caller, text=await gateway.desk.repeat(entry, step))
 
 
 def _compute_position(index: int, agents: int) -> tuple[float, float]:

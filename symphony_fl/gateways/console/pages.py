@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from contextlib import suppress
 from http import HTTPStatus
 from importlib.resources import files
 from pathlib import Path
@@ -11,10 +13,11 @@ from fastapi import APIRouter, Depends, Form, Query, Request, Response
 from fastapi.concurrency import run_in_threadpool
 from fastapi.responses import FileResponse, HTMLResponse, RedirectResponse
 
-from symphony_fl.gateways.access import AccessDenied
+from symphony_fl.gateways.access import AccessDenied, Caller
 from symphony_fl.gateways.console.session import COOKIE, Requester, menu_of, own_site, page
 from symphony_fl.gateways.context import Gateway, Parts
 from symphony_fl.gateways.problems import Refused
+from symphony_fl.gateways.store import Entry, Opinion
 from symphony_fl.gateways.views import view_of
 from symphony_fl.requests.request import MAX_ANSWERS, MAX_SECONDS, MAX_TEXT
 from symphony_fl.requests.request import Request as Asked
@@ -25,8 +28,7 @@ STATIC = {
     "keys.js": Path(__file__).parent / "templates" / "keys.js",
     "htmx.js": Path(str(files("django_htmx") / "static" / "django_htmx" / "htmx-2.min.js")),
 }
-SHOWN = 20  # requests on the first page
-DAY = 24 * 3600
+SHOWN = 20  # requests per page
 
 router = APIRouter(include_in_schema=False, dependencies=[Depends(own_site)])
 
@@ -46,49 +48,56 @@ def login_page(
     """Show the sign-in form, or sign in directly with the link that `symphony gateway` prints."""
     if not link:
         return page(request, "login.html", None)
-    try:
-        return _sign_in(request, gateway, gateway.access.open_link(link, DAY))
-    except AccessDenied as error:
-        return page(request, "login.html", None, HTTPStatus.UNAUTHORIZED, error=str(error))
+    return _sign_in(request, gateway, gateway.access.open_link, link)
 
 
 @router.post("/login")
 def login(request: Request, gateway: Gateway, token: Annotated[str, Form(max_length=4096)]) -> Response:
     """Sign in with an access token."""
-    return _sign_in(request, gateway, token)
+    return _sign_in(request, gateway, gateway.access.open_session, token.strip())
 
 
-def _sign_in(request: Request, gateway: Parts, token: str) -> Response:
-    """Store a valid token in the session cookie and redirect to the first permitted page, or show the form (401)."""
+def _sign_in(request: Request, gateway: Parts, redeem: Callable[[str], str], credential: str) -> Response:
+    """Store a new session in the cookie and redirect to the first permitted page, or show the form (401)."""
     try:
-        caller = gateway.access.check(token.strip())
+        session = redeem(credential)
+        caller = gateway.access.check_session(session)
     except AccessDenied as error:
         return page(request, "login.html", None, HTTPStatus.UNAUTHORIZED, error=str(error))
     (_, first), *_ = menu_of(caller)
     response = RedirectResponse(first, HTTPStatus.SEE_OTHER)
     secure = request.url.scheme == "https"
-    response.set_cookie(COOKIE, token.strip(), httponly=True, samesite="strict", secure=secure)
+    response.set_cookie(COOKIE, session, httponly=True, samesite="strict", secure=secure)
     return response
 
 
 @router.post("/logout")
-def logout() -> Response:
-    """Delete the session cookie."""
+def logout(request: Request, gateway: Gateway) -> Response:
+    """End the session, and delete its cookie."""
+    with suppress(AccessDenied):
+        gateway.access.end_session(request.cookies.get(COOKIE, ""))
     response = RedirectResponse("/login", HTTPStatus.SEE_OTHER)
     response.delete_cookie(COOKIE)
     return response
 
 
 @router.get("/")
-def ask_page(request: Request, caller: Requester, gateway: Gateway) -> HTMLResponse:
-    """Show the request form and the caller's recent requests."""
-    recent = [view_of(gateway.desk.seen(entry)) for entry in gateway.store.of(caller.did, SHOWN)]
+def ask_page(
+    request: Request,
+    caller: Requester,
+    gateway: Gateway,
+    before: Annotated[float | None, Query(allow_inf_nan=False)] = None,
+) -> HTMLResponse:
+    """Show the request form, and a page of the caller's requests from `before` a Unix time."""
+    entries = gateway.store.of(caller.did, SHOWN + 1, before)
     cards = cards_of(gateway.run.skills)
     return page(
         request,
         "ask.html",
         caller,
-        requests=recent,
+        requests=[view_of(gateway.desk.seen(entry)) for entry in entries[:SHOWN]],
+        opinions=gateway.store.read_opinions(entries),
+        has_older=len(entries) > SHOWN,
         cards=cards,
         example=next((card.examples[0] for card in cards if card.examples), ""),
         most=MAX_ANSWERS,
@@ -120,14 +129,15 @@ async def ask(
     """Submit a request and render its self-updating card."""
     asked = Asked(_normalize_lines(text), answers=answers, seconds=MAX_SECONDS, consent=consent, skill=skill)
     entry = await gateway.desk.take(caller.did, asked)
-    return page(request, "request.html", caller, request_view=view_of(entry))
+    return page(request, "request.html", caller, request_view=view_of(entry), opinions={})
 
 
 @router.get("/requests/{request_id}")
 def follow(request: Request, request_id: str, caller: Requester, gateway: Gateway) -> HTMLResponse:
     """Render the current state of a request's card."""
-    entry = gateway.desk.seen(gateway.desk.own(caller.did, request_id))
-    return page(request, "request.html", caller, request_view=view_of(entry))
+    return _render_request(
+        request, caller, gateway, gateway.desk.seen(gateway.desk.own(caller.did, request_id))
+    )
 
 
 @router.post("/requests/{request_id}/reply")
@@ -140,7 +150,13 @@ async def reply(
 ) -> HTMLResponse:
     """Answer the clarifying question."""
     entry = await run_in_threadpool(gateway.desk.own, caller.did, request_id)
-    return page(request, "request.html", caller, request_view=view_of(await gateway.desk.say(entry, answer)))
+    return page(
+        request,
+        "request.html",
+        caller,
+        request_view=view_of(await gateway.desk.say(entry, answer)),
+        opinions={},
+    )
 
 
 @router.post("/requests/{request_id}/worth")
@@ -153,12 +169,18 @@ def worth(
     reward: Annotated[float, Form(ge=0, le=1)] = 0.0,
     correction: Annotated[str, Form(max_length=MAX_TEXT)] = "",
 ) -> HTMLResponse:
-    """Store the requester's rating or correction of an answer."""
+    """Store that an answer is right, or its correction, and render the request's card."""
+    correction = _normalize_lines(correction).strip()
+    if not (reward or correction):
+        raise Refused(HTTPStatus.UNPROCESSABLE_ENTITY, "Write the right answer before you save.")
     entry = gateway.desk.own(caller.did, request_id)
-    gateway.judging.score(
-        caller.did, "requester", entry, answer, reward, correction=_normalize_lines(correction).strip()
-    )
-    return HTMLResponse('<span class="thanks">Thank you. The agent will train on your feedback.</span>')
+    gateway.judging.record_opinion(entry, answer, Opinion(reward, correction))
+    return _render_request(request, caller, gateway, entry)
+
+
+def _render_request(request: Request, caller: Caller, gateway: Parts, entry: Entry) -> HTMLResponse:
+    opinions = gateway.store.read_opinions([entry])
+    return page(request, "request.html", caller, request_view=view_of(entry), opinions=opinions)
 
 
 def _normalize_lines(text: str) -> str:

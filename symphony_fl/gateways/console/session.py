@@ -1,4 +1,4 @@
-"""Console sessions: a bearer token in a cookie.
+"""Console sessions: a signed cookie, which signing out revokes.
 
 The cookie is sent only with same-site requests (SameSite=Strict) and is hidden from scripts (HttpOnly). Forms
 and sign-in links are also rejected if the browser reports another origin (Origin, Sec-Fetch-Site), because
@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Annotated, Any
 
 from fastapi import Depends, FastAPI, Request, Response
-from fastapi.responses import HTMLResponse, RedirectResponse
+from fastapi.responses import HTMLResponse, JSONResponse, RedirectResponse
 from fastapi.templating import Jinja2Templates
 
 from symphony_fl.gateways.access import AccessDenied, Caller
@@ -54,7 +54,7 @@ class NotForYou(Exception):
 
     def __init__(self, role: str, caller: Caller) -> None:
         super().__init__(
-            f"This page needs the role {role}. Create a token with: symphony token --role {role}"
+            f"This page needs the role {role}. Create a token with: symphony token --user NAME --role {role}"
         )
         self.caller = caller
 
@@ -84,7 +84,7 @@ def visitor(request: Request, gateway: Gateway) -> Caller:
     Raises `SignedOut` without a valid token, `NotForYou` without any role, and fails with 429 above the rate limit.
     """
     try:
-        caller = gateway.access.check(request.cookies.get(COOKIE, ""))
+        caller = gateway.access.check_session(request.cookies.get(COOKIE, ""))
     except AccessDenied:
         raise SignedOut from None
     within_rate(gateway, caller)
@@ -128,9 +128,10 @@ def install(app: FastAPI) -> None:
 
     @app.exception_handler(SignedOut)
     async def signed_out(request: Request, error: SignedOut) -> Response:
-        """Redirect to the login page; for an htmx request, through the `HX-Redirect` header."""
-        if "hx-request" in request.headers:  # htmx would embed the login page in the open one
-            return Response(status_code=HTTPStatus.NO_CONTENT, headers={"HX-Redirect": "/login"})
+        """Redirect to the login page. An htmx request gets an error instead, so that the page keeps unsaved text."""
+        if "hx-request" in request.headers:
+            detail = "You are signed out. Sign in again in another tab, and then repeat this."
+            return JSONResponse({"detail": detail}, HTTPStatus.UNAUTHORIZED)
         return RedirectResponse("/login", HTTPStatus.SEE_OTHER)
 
     @app.exception_handler(NotForYou)

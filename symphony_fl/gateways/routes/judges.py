@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from http import HTTPStatus
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any
 
 from fastapi import APIRouter, Response
 from pydantic import BaseModel, ConfigDict, Field, StrictBool
 
 from symphony_fl.gateways.context import Expert, Gateway, RewardProvider
-from symphony_fl.gateways.judging import asked_of
+from symphony_fl.gateways.judging import Preferred, asked_of
 from symphony_fl.gateways.problems import documented
 from symphony_fl.requests.request import MAX_TEXT
 
@@ -47,11 +47,11 @@ class PairToJudge(BaseModel):
 
 
 class Verdict(BaseModel):
-    """The preferred answer and the reason for the choice."""
+    """The preferred answer and the reason for the choice. A tie or a skip creates no feedback."""
 
     model_config = ConfigDict(extra="forbid")
 
-    preferred: Literal["first", "second"]
+    preferred: Preferred
     rationale: str = Field("", max_length=MAX_TEXT)
 
 
@@ -73,16 +73,7 @@ def next_answer(caller: RewardProvider, gateway: Gateway) -> AnswerToJudge | Res
 @scores.post("/{answer_id}/score", status_code=HTTPStatus.NO_CONTENT, responses=REFUSALS)
 def score(answer_id: str, score: Score, caller: RewardProvider, gateway: Gateway) -> None:
     """Score an answer."""
-    judging = gateway.judging
-    judging.score(
-        caller.did,
-        "reward_provider",
-        judging.answer(answer_id),
-        answer_id,
-        score.reward,
-        tuple(score.errors),
-        score.hallucination,
-    )
+    gateway.judging.score(caller.did, answer_id, score.reward, tuple(score.errors), score.hallucination)
 
 
 @comparisons.get("/next", responses=NOTHING, response_model=PairToJudge)
@@ -104,4 +95,4 @@ def next_pair(caller: Expert, gateway: Gateway) -> PairToJudge | Response:
 def prefer(pair_id: str, verdict: Verdict, caller: Expert, gateway: Gateway) -> None:
     """Submit a preference between two answers."""
     pair = gateway.judging.pair(caller.did, pair_id)
-    gateway.judging.prefer(caller.did, "expert", pair, verdict.preferred == "first", verdict.rationale)
+    gateway.judging.prefer(caller.did, pair, verdict.preferred, verdict.rationale)

@@ -12,7 +12,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from symphony_fl.gateways.context import Gateway, Requester
 from symphony_fl.gateways.problems import documented
-from symphony_fl.gateways.store import MOST_LISTED, Entry
+from symphony_fl.gateways.store import MOST_LISTED, Entry, Opinion
 from symphony_fl.gateways.views import Asked, RequestView, Said, view_of
 from symphony_fl.requests.request import MAX_TEXT
 
@@ -30,11 +30,14 @@ class Worth(BaseModel):
 
 
 class Page(BaseModel):
-    """The maximum number of items to return."""
+    """The maximum number of items to return, and where they start."""
 
     model_config = ConfigDict(extra="forbid")
 
     most: int = Field(20, ge=1, le=MOST_LISTED)
+    before: float | None = Field(
+        None, allow_inf_nan=False, description="The `created` of the last request seen."
+    )
 
 
 @router.post("", status_code=HTTPStatus.ACCEPTED, responses=documented(HTTPStatus.TOO_MANY_REQUESTS))
@@ -46,7 +49,7 @@ async def ask(asked: Asked, caller: Requester, gateway: Gateway) -> RequestView:
 @router.get("", summary="List requests")
 def mine(caller: Requester, gateway: Gateway, page: Annotated[Page, Query()]) -> list[RequestView]:
     """List the caller's requests, newest first."""
-    return [view_of(entry) for entry in gateway.store.of(caller.did, page.most)]
+    return [view_of(entry) for entry in gateway.store.of(caller.did, page.most, page.before)]
 
 
 def _get_own_request(request_id: str, caller: Requester, gateway: Gateway) -> Entry:
@@ -87,8 +90,6 @@ async def follow(entry: Own, gateway: Gateway) -> AsyncIterator[ServerSentEvent]
     status_code=HTTPStatus.NO_CONTENT,
     responses=documented(HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT),
 )
-def feedback(entry: Own, worth: Worth, caller: Requester, gateway: Gateway) -> None:
-    """Rate an answer. The rating trains both the agent that answered and the router."""
-    gateway.judging.score(
-        caller.did, "requester", entry, worth.answer, worth.reward, correction=worth.correction
-    )
+def feedback(entry: Own, worth: Worth, gateway: Gateway) -> None:
+    """Rate an answer, or replace your rating. It trains both the agent that answered and the router."""
+    gateway.judging.record_opinion(entry, worth.answer, Opinion(worth.reward, worth.correction.strip()))

@@ -132,9 +132,16 @@ class FeedbackStore:
         FeedbackFileError
             See `add`.
         """
+        return self._delete("giver = ?", [(giver,)])
+
+    def discard(self, records: Iterable[Record]) -> int:
+        """Permanently delete these records, and return the number that were stored. Raises FeedbackFileError."""
+        return self._delete("kind = ? AND held_out = ? AND digest = ?", [_to_row(one)[:3] for one in records])
+
+    def _delete(self, condition: str, values: Sequence[Sequence[object]]) -> int:
         try:
             self._database.execute("PRAGMA secure_delete = ON")  # overwrite freed pages
-            removed = self._database.execute("DELETE FROM record WHERE giver = ?", (giver,)).rowcount
+            removed = self._database.executemany(f"DELETE FROM record WHERE {condition}", values).rowcount
             self._database.execute("PRAGMA wal_checkpoint(TRUNCATE)")
         except sqlite3.OperationalError as error:
             raise FeedbackFileError(f"{self.path}: cannot be written ({error})") from None

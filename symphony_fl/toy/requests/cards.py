@@ -24,8 +24,8 @@ _EXAMPLES = {  # model-written; they tell these skills from a run's free-text sk
     "rotate": ("Rotate dbca.", "Move the first letter of cab to the end.", "Cycle feg left by one."),
     "max": ("What is the largest digit of 741?", "Find the highest digit in 3852.", "Biggest of 2, 9 and 4?"),
     "min": ("What is the smallest digit of 741?", "Find the lowest digit in 3852.", "Least of 2, 9 and 4?"),
-    "add": ("What is 12 plus 30?", "Find the sum of 7 and 45.", "23 + 8"),
-    "subtract": ("What is 42 minus 9?", "Take 3 away from 50.", "61 - 17"),
+    "add": ("What is 12 plus 3?", "Find the sum of 4 and 45.", "23 + 2"),
+    "subtract": ("What is 42 minus 4?", "Take 3 away from 50.", "61 - 2"),
 }
 
 _BASE_CARDS = (

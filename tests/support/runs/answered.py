@@ -10,7 +10,7 @@ from symphony_fl.gateways.views import AnswerView, BidView, StepView
 from symphony_fl.requests.request import Request
 
 
-def answered(parts: Parts, number: int, texts: tuple[str, str]) -> Entry:
+def answered(parts: Parts, number: int, texts: tuple[str, str], author: str = "") -> Entry:
     """A completed request to both agents that judges may see. number: makes its ids."""
     answers = [
         AnswerView(
@@ -24,7 +24,7 @@ def answered(parts: Parts, number: int, texts: tuple[str, str]) -> Entry:
     )
     outcome = {"steps": [step.model_dump()], "answer": texts[0]}
     request = Request(texts[1], consent=True)
-    entry = Entry(f"{number:032x}", parts.access.did, COMPLETED, time.time(), request, (), outcome)
+    entry = Entry(f"{number:032x}", author or parts.access.did, COMPLETED, time.time(), request, (), outcome)
     parts.store.add(entry)
     parts.store.show(entry, [answer.id for answer in answers])
     return entry

@@ -26,7 +26,7 @@ from symphony_fl.gateways.access import Access
 from symphony_fl.identity.did_key import did_from_public_key, generate_private_key, public_key_of
 from symphony_fl.identity.key_file import KEY_FILE, open_key_file
 from symphony_fl.learning.feedback.store import FILE, FeedbackStore
-from symphony_fl.serving.local_network import requester_home
+from symphony_fl.serving.requester import requester_home
 from symphony_fl.society.ledger.copies import LEDGER_FILE
 from symphony_fl.society.ledger.records import RoleRecord, encode
 from symphony_fl.society.ledger.store import Ledger
@@ -64,7 +64,7 @@ def members(folder: Path, count: int) -> dict[str, str]:
     """did:key -> token of new requesters."""
     home = requester_home(folder)
     key = open_key_file(home / KEY_FILE)
-    access = Access(key.private_key, lambda did: ())
+    access = Access(key.private_key, lambda did: (), None)
     dids = [did_from_public_key(public_key_of(generate_private_key())) for _ in range(count)]
     with closing(Ledger(home / LEDGER_FILE, key.private_key, key.rotations)) as ledger:
         ledger.append([encode(RoleRecord(did, "requester", True)) for did in dids])

@@ -16,16 +16,26 @@ document.addEventListener("htmx:afterRequest", (event) => {
   event.target.elements[field].value = "";
   document.querySelector(".none")?.remove();
   // A page that stays open keeps the newest cards only, as many as it had when it was loaded.
-  const cards = document.querySelectorAll("#requests > article");
-  for (const old of [...cards].slice(Number(document.querySelector("#requests").dataset.most))) old.remove();
+  const cards = [...document.querySelectorAll("#requests > article")];
+  const most = Number(document.querySelector("#requests").dataset.most);
+  if (cards.length <= most) return;
+  for (const old of cards.slice(most)) old.remove();
+  Object.assign(document.querySelector("#older"), {href: `/?before=${cards[most - 1].dataset.created}`, hidden: false});
 });
-// What was refused is said where it was asked.
-document.addEventListener("htmx:responseError", (event) => {
+// A failure is shown in its form, which keeps its text.
+function showError(event, detail) {
   if (event.detail.requestConfig.verb === "get") return;  // a look at how things are; the next one follows
-  let detail = "The request failed; try again.";
-  try { detail = JSON.parse(event.detail.xhr.responseText).detail; } catch { /* no problem detail */ }
   const form = event.target.closest("form") ?? event.target;
   let place = form.querySelector("[role=alert]");
   if (!place) { place = document.createElement("p"); place.role = "alert"; place.className = "bad"; form.append(place); }
   place.textContent = detail;
+}
+document.addEventListener("htmx:responseError", (event) => {
+  let detail = "The request failed; try again.";
+  try { detail = JSON.parse(event.detail.xhr.responseText).detail; } catch { /* no problem detail */ }
+  showError(event, detail);
+});
+document.addEventListener("htmx:sendError", (event) => showError(event, "The gateway cannot be reached; try again."));
+document.addEventListener("htmx:beforeRequest", (event) => {
+  if (event.target.matches("form")) event.target.querySelector("[role=alert]")?.remove();
 });

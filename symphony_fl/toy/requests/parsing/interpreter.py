@@ -28,6 +28,7 @@ from symphony_fl.toy.requests.parsing.programs import (
 )
 from symphony_fl.toy.requests.phrases.decomposition import Decomposer
 from symphony_fl.toy.requests.results import results_of
+from symphony_fl.toy.requests.subtraction import check_subtractions
 from symphony_fl.toy.requests.words import Word, words_of
 
 AGREED = 2.5
@@ -94,6 +95,7 @@ class ParsingInterpreter:
             if not cards:
                 raise not_offered(text)
             clauses.append(Clause(text, cards, values))
+        check_subtractions(text, clauses)
         undone = [*_undone(text, words, parsed.undone), *_uncounted(words, steps)]
         return [*clauses, *(Clause(said, ()) for said in undone)]
 

@@ -16,6 +16,7 @@ from symphony_fl.requests.interpretation import Clause, not_offered
 from symphony_fl.requests.skill_cards import Takes
 from symphony_fl.requests.task_graph import Part
 from symphony_fl.toy.requests.phrases.reading import Operation, Reader, Reading
+from symphony_fl.toy.requests.subtraction import check_subtractions
 
 _DONE = (
     r"(?:that|this|which|(?:you are |you're |it is |it's |that's |that is )?(?:done|finished)"
@@ -73,6 +74,7 @@ class Decomposer:
                 if operation.twice:
                     clauses.append(Clause(said, operation.cards, (unused[-1],)))
                     unused[-1] += 1
+        check_subtractions(text, clauses)
         return [*clauses, *(Clause(said, ()) for said in undone)]
 
 
