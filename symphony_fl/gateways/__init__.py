@@ -13,5 +13,6 @@ context.py      route dependencies: the gateway's components and the authenticat
 limits/         per-caller resource limits
 routes/         the APIs: requests, ratings, OpenAI chat completions and Agent2Agent
 console/        the browser interface
+conversations.py  the console's conversations with a run's own tools
 judging.py      turns ratings of answers into feedback records
 """

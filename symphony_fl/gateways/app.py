@@ -14,9 +14,10 @@ from starlette.requests import HTTPConnection
 from symphony_fl import __version__
 from symphony_fl.gateways import problems
 from symphony_fl.gateways.access import SESSION, Access, AccessDenied
-from symphony_fl.gateways.console import judging, pages, session
+from symphony_fl.gateways.console import conversation, judging, pages, session
 from symphony_fl.gateways.console import network as console_network
 from symphony_fl.gateways.context import Parts
+from symphony_fl.gateways.conversations import Conversations
 from symphony_fl.gateways.desk import Desk
 from symphony_fl.gateways.judging import Judging
 from symphony_fl.gateways.limits.bodies import BodyLimit
@@ -32,8 +33,10 @@ from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.serving.local_network import LocalNetwork
 from symphony_fl.serving.panel import Panels
 from symphony_fl.serving.requester import STORE_FILE
+from symphony_fl.serving.tools.corrections import Corrections
+from symphony_fl.serving.tools.owner_tools import OwnerTools, has_own_tools
 
-CONSOLE = (pages.router, judging.router, console_network.router)
+CONSOLE = (pages.router, conversation.router, judging.router, console_network.router)
 REFUSALS = problems.documented(
     HTTPStatus.REQUEST_TIMEOUT,
     HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
@@ -92,15 +95,11 @@ def parts_of(
         panels,
         send,
     )
-    return Parts(
-        access,
-        Desk(orchestrator, store, judging.take_up, judging.have_compared, network),
-        judging,
-        store,
-        run,
-        roles,
-        key,
-    )
+    desk = Desk(orchestrator, store, judging.take_up, judging.have_compared, network)
+    conversations = None
+    if not on_device and has_own_tools(run.recipe):  # a device never loads the code that a recipe names
+        conversations = Conversations(desk, OwnerTools(run.recipe), Corrections(home))
+    return Parts(access, desk, judging, store, run, roles, key, conversations)
 
 
 def create_app(parts: Parts, url: str) -> FastAPI:
@@ -117,6 +116,8 @@ def create_app(parts: Parts, url: str) -> FastAPI:
         await parts.desk.start()
         yield
         await parts.desk.stop()
+        if parts.conversations is not None:
+            parts.conversations.tools.close()
         parts.store.close()
 
     app = FastAPI(

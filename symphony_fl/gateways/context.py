@@ -12,6 +12,7 @@ from fastapi import Depends, Request, Security
 from fastapi.security import HTTPAuthorizationCredentials, HTTPBearer
 
 from symphony_fl.gateways.access import Access, AccessDenied, Caller
+from symphony_fl.gateways.conversations import Conversations
 from symphony_fl.gateways.desk import Desk
 from symphony_fl.gateways.judging import Judging
 from symphony_fl.gateways.problems import Refused
@@ -30,6 +31,7 @@ class Parts:
     """The gateway's components, independent of the web server.
 
     `private_key` is its agent's key, 32 raw bytes. `clock` returns seconds for rate limiting.
+    Only a local run on tools has `conversations`.
     """
 
     access: Access
@@ -39,6 +41,7 @@ class Parts:
     run: FinishedRun
     roles: LedgerRoles
     private_key: bytes = field(repr=False)
+    conversations: Conversations | None = None
     limit: RateLimit = field(default_factory=lambda: RateLimit(RATE, BURST, MOST_CALLERS))
     clock: Callable[[], float] = time.monotonic
 

@@ -15,6 +15,7 @@ from symphony_fl.storage.folders import closed_folder
 
 REQUESTER = "requester"
 STORE_FILE = "requests.db"
+CORRECTIONS = "corrections"  # a folder, of tool calls
 
 
 def requester_home(run: Path) -> Path:
@@ -30,6 +31,8 @@ def requester_home(run: Path) -> Path:
             for name in (LEDGER_FILE, STORE_FILE):
                 if (earlier / name).is_file():
                     _copy_database(earlier / name, copy / name)
+            if (earlier / CORRECTIONS).is_dir():
+                shutil.copytree(earlier / CORRECTIONS, copy / CORRECTIONS)
             with suppress(OSError):  # another process was first
                 copy.rename(home)
     return closed_folder(home)
@@ -40,10 +43,15 @@ def _find_earlier_home(run: Path) -> Path | None:
     seen = set()
     while run not in seen and (recipe := run / "recipe.json").is_file():
         seen.add(run)
-        source = json.loads(recipe.read_bytes()).get("feedback", {}).get("source", {})
-        if source.get("name") != "run":
+        values = json.loads(recipe.read_bytes())
+        source = values.get("feedback", {}).get("source", {})
+        examples = [Path(rows.get("questions", "")) for rows in values.get("tasks", {}).get("rows", ())]
+        if source.get("name") == "run":
+            run = Path(source["path"]).expanduser()
+        elif examples and examples[0].parent.name == REQUESTER:
+            run = examples[0].parents[1]
+        else:
             break
-        run = Path(source["path"])
         if (run / REQUESTER / KEY_FILE).is_file():
             return run / REQUESTER
     return None

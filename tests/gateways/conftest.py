@@ -7,21 +7,16 @@ dropped before each test.
 from __future__ import annotations
 
 import os
-import socket
-import threading
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 import sqlalchemy as sql
-import uvicorn
 from answering_run import answering_run
-from browsing import CHROMIUM, PATIENCE
+from browsing import CHROMIUM, PATIENCE, serve
 
-from symphony_fl.gateways.app import create_app, parts_of
+from symphony_fl.gateways.app import parts_of
 from symphony_fl.gateways.context import Parts
-from symphony_fl.gateways.server import configured
 
 
 @pytest.fixture(scope="module")
@@ -56,16 +51,8 @@ def parts(run: Path, database: str) -> Parts:
 @pytest.fixture
 def served(parts: Parts) -> Iterator[str]:
     """Its address, on a real port."""
-    listening = socket.create_server(("127.0.0.1", 0))
-    url = f"http://127.0.0.1:{listening.getsockname()[1]}"
-    server = uvicorn.Server(configured(create_app(parts, url)))
-    thread = threading.Thread(target=server.run, kwargs={"sockets": [listening]}, daemon=True)
-    thread.start()
-    while not server.started:
-        time.sleep(0.01)
-    yield url
-    server.should_exit = True
-    thread.join()
+    with serve(parts) as url:
+        yield url
 
 
 @pytest.fixture(scope="module")

@@ -7,7 +7,7 @@ from answered import answered
 from browsing import PATIENCE, needs_browser
 
 from symphony_fl.gateways.access import issue_personal_token
-from symphony_fl.gateways.console.pages import SHOWN
+from symphony_fl.gateways.console.session import SHOWN
 from symphony_fl.gateways.people import identify_person
 from symphony_fl.learning.feedback.store import FILE, FeedbackStore
 

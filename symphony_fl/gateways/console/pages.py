@@ -14,7 +14,15 @@ from fastapi.concurrency import run_in_threadpool
 from fastapi.responses import FileResponse, HTMLResponse, RedirectResponse
 
 from symphony_fl.gateways.access import AccessDenied, Caller
-from symphony_fl.gateways.console.session import COOKIE, Requester, menu_of, own_site, page
+from symphony_fl.gateways.console.session import (
+    COOKIE,
+    SHOWN,
+    Requester,
+    menu_of,
+    normalize_lines,
+    own_site,
+    page,
+)
 from symphony_fl.gateways.context import Gateway, Parts
 from symphony_fl.gateways.problems import Refused
 from symphony_fl.gateways.store import Entry, Opinion
@@ -28,7 +36,6 @@ STATIC = {
     "keys.js": Path(__file__).parent / "templates" / "keys.js",
     "htmx.js": Path(str(files("django_htmx") / "static" / "django_htmx" / "htmx-2.min.js")),
 }
-SHOWN = 20  # requests per page
 
 router = APIRouter(include_in_schema=False, dependencies=[Depends(own_site)])
 
@@ -87,8 +94,10 @@ def ask_page(
     caller: Requester,
     gateway: Gateway,
     before: Annotated[float | None, Query(allow_inf_nan=False)] = None,
-) -> HTMLResponse:
+) -> Response:
     """Show the request form, and a page of the caller's requests from `before` a Unix time."""
+    if gateway.conversations is not None:
+        return RedirectResponse("/chat", HTTPStatus.SEE_OTHER)
     entries = gateway.store.of(caller.did, SHOWN + 1, before)
     cards = cards_of(gateway.run.skills)
     return page(
@@ -127,7 +136,7 @@ async def ask(
     skill: Annotated[str, Form(max_length=64)] = "",
 ) -> HTMLResponse:
     """Submit a request and render its self-updating card."""
-    asked = Asked(_normalize_lines(text), answers=answers, seconds=MAX_SECONDS, consent=consent, skill=skill)
+    asked = Asked(normalize_lines(text), answers=answers, seconds=MAX_SECONDS, consent=consent, skill=skill)
     entry = await gateway.desk.take(caller.did, asked)
     return page(request, "request.html", caller, request_view=view_of(entry), opinions={})
 
@@ -170,7 +179,7 @@ def worth(
     correction: Annotated[str, Form(max_length=MAX_TEXT)] = "",
 ) -> HTMLResponse:
     """Store that an answer is right, or its correction, and render the request's card."""
-    correction = _normalize_lines(correction).strip()
+    correction = normalize_lines(correction).strip()
     if not (reward or correction):
         raise Refused(HTTPStatus.UNPROCESSABLE_ENTITY, "Write the right answer before you save.")
     entry = gateway.desk.own(caller.did, request_id)
@@ -181,8 +190,3 @@ def worth(
 def _render_request(request: Request, caller: Caller, gateway: Parts, entry: Entry) -> HTMLResponse:
     opinions = gateway.store.read_opinions([entry])
     return page(request, "request.html", caller, request_view=view_of(entry), opinions=opinions)
-
-
-def _normalize_lines(text: str) -> str:
-    """Undo the CRLF line breaks that browsers send for a text area."""
-    return text.replace("\r\n", "\n")

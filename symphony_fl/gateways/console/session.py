@@ -23,6 +23,7 @@ from symphony_fl.gateways.judging import asked_of
 from symphony_fl.gateways.problems import Refused
 
 COOKIE = "symphony"
+SHOWN = 20  # requests per page
 PAGES = (
     ("Ask", "/", "requester"),
     ("Score", "/score", "reward"),
@@ -121,6 +122,11 @@ def page(
 def menu_of(caller: Caller) -> list[tuple[str, str]]:
     """Return (title, path) of the pages that this visitor may see."""
     return [(title, path) for title, path, role in PAGES if not role or role in caller.roles]
+
+
+def normalize_lines(text: str) -> str:
+    """Undo the CRLF line breaks that browsers send for a text area."""
+    return text.replace("\r\n", "\n")
 
 
 def install(app: FastAPI) -> None:
