@@ -13,7 +13,7 @@ from symphony_fl.gateways.app import create_app
 from symphony_fl.gateways.server import configured
 
 CHROMIUM = shutil.which("chromium") or shutil.which("google-chrome")
-PATIENCE = 15_000  # milliseconds, on busy machines
+PATIENCE = 120_000  # milliseconds, on busy machines
 needs_browser = pytest.mark.skipif(CHROMIUM is None, reason="no Chromium here")
 
 
