@@ -24,7 +24,8 @@ from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.base import Task
 from symphony_fl.metrics.history import History
 from symphony_fl.serving.evaluation import evaluate_adapter
-from symphony_fl.serving.finished_run import FinishedRun, teaching_of
+from symphony_fl.serving.finished_run import FinishedRun
+from symphony_fl.serving.teaching import teaching_of
 
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 FIRST_ROWS, TEST_ROWS, CORRECTIONS, CLIENTS = 56, 200, 200, 8

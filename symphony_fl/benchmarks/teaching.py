@@ -26,7 +26,8 @@ from symphony_fl.learning.feedback.store import FILE
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.requested import requested_task
 from symphony_fl.requests.request import Request
-from symphony_fl.serving.finished_run import FinishedRun, teaching_of
+from symphony_fl.serving.finished_run import FinishedRun
+from symphony_fl.serving.teaching import teaching_of
 from symphony_fl.toy.symbolic import question_of
 
 WORDS = {

@@ -28,7 +28,7 @@ def teach(
 ) -> int:
     """Start a new run from a finished one, and also train on its feedback."""
     folder = run_of(run)
-    from symphony_fl.serving.finished_run import teaching_of
+    from symphony_fl.serving.teaching import teaching_of
 
     return start_run(
         str(folder / "recipe.json"),

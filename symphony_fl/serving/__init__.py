@@ -17,6 +17,7 @@ exported.py       the settings with which `load` opens an export on a database
 portable.py       configuration and tokenizer files that Transformers 4 and converters also read
 ollama_route.py   the way into Ollama: directly, or through GGUF
 panel.py          agents compare answers that no program can check
+teaching.py       the recipe that trains on a run's feedback
 lessons.py        feedback records from others' answers to its own requests
 card_code.py      the model card's code, which reproduces the run's answers
 replies.py        prompts for users' inputs

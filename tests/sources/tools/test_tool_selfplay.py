@@ -102,7 +102,14 @@ def test_a_first_round_covers_the_tools_evenly(model, tmp_path):
     tools = save_schemas(tmp_path, [{"name": f"ring_{name}"} for name in "bcdefghj"])
     (test := tmp_path / "test.csv").write_text("request,tool\nChime!,ring_b\n")
     recipe = plan_episodes(
-        model, [], "tasks.rows.writer=", "learner.supervised=18", tools=tools, test=str(test)
+        model,
+        [],
+        "tasks.rows.writer=",
+        "learner.supervised=18",
+        "learner.steps=2",
+        "selfplay.unserved=0.1",
+        tools=tools,
+        test=str(test),
     )
     counts = Counter(task.example.kind for task in propose(recipe, tmp_path)[0])
     assert 2 <= counts.pop("no tool") <= 6
