@@ -23,7 +23,7 @@ from clients.agents.fair_start import score_likeliest_labels
 from clients.agents.greedy_answers import Answers, answer_tasks, hash_tasks
 from clients.agents.shared_work import open_shared_folder
 from clients.agents.start_sample import answer_failing_sample
-from clients.agents.validation import validate_adapter
+from clients.agents.validation import compute_tolerance, keeps_last_adapter, validate_adapter
 from symphony_fl.build.components import held_out_tasks
 from symphony_fl.build.generalization import harder_tasks, unseen_tasks
 from symphony_fl.build.sources import get_source
@@ -85,18 +85,17 @@ def evaluation(
         if recipe.adapter.start and shared is not None:
             metrics |= evaluate_earlier_task(policy, recipe, round, shared)
     curve = metrics["confidence/offset"], metrics["confidence/slope"]
-    # The held-out tasks do not measure the gain from feedback.
-    if is_validated or recipe.feedback.name != "none":
+    if is_validated or keeps_last_adapter(recipe):
         _export_adapter(policy, folder / "adapter")
         write_curve(folder, curve)
         return metrics, solved
     score = metrics["accuracy/mean"] if recipe.has_answers else metrics.get("reward/held_out", -math.inf)
     last = BestAdapter(policy.get(), round, score, hash_tasks(tasks), curve)
-    return metrics | _export_better(policy, last, folder), solved
+    return metrics | _export_better(policy, last, compute_tolerance(recipe, len(tasks)), folder), solved
 
 
-def _export_better(policy: Policy, last: BestAdapter, folder: Path) -> dict[str, float]:
-    """Export the policy's adapter `last`, or the first one evaluated on the same tasks if that scored higher.
+def _export_better(policy: Policy, last: BestAdapter, tolerance: float, folder: Path) -> dict[str, float]:
+    """Export the policy's adapter `last`, or the first one on the same tasks if that led by more than `tolerance`.
 
     Return the metric `EXPORTED_ROUND` in the second case.
     """
@@ -104,7 +103,7 @@ def _export_better(policy: Policy, last: BestAdapter, folder: Path) -> dict[str,
     if start is None or start.rows != last.rows or start.round >= last.round:
         start = last
         start.save(folder)
-    if last.criterion >= start.criterion:
+    if last.criterion + tolerance >= start.criterion:
         _export_adapter(policy, folder / "adapter")
         write_curve(folder, last.curve)
         shutil.rmtree(folder / LAST_ADAPTER, ignore_errors=True)

@@ -29,6 +29,8 @@ from symphony_fl.storage.completions import store_completions
 from symphony_fl.storage.validation_scores import read_validation_scores, store_validation_score
 
 CONTROL_TOLERANCE = 0.07  # two of 32 questions, about the standard error of a paired difference
+TAUGHT_TOLERANCE = 0.02  # of the score, which corrections may cost
+TAUGHT_ROWS = 2  # or as many tasks, since fewer differ by chance
 LOSS_TOLERANCE = 2.0  # over the root of the number of rows: a quarter of the loss on 64 rows
 
 
@@ -58,15 +60,15 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
     best = read_best_adapter(folder)
     rows = hash_tasks(tasks)
     is_control = all(task.origin == CONTROL for task in tasks)
-    if is_control and best is not None and best.rows == rows:  # the start's criterion stays the bar
-        criterion = min(criterion + CONTROL_TOLERANCE, best.criterion)
-    is_whitened = is_supervised and recipe.has_whitened_steps
+    tolerance = max(CONTROL_TOLERANCE * is_control, compute_tolerance(recipe, len(tasks)))
+    if recipe.is_taught:
+        criterion = metrics["score"]
+    if tolerance and best is not None and best.rows == rows:  # the start's criterion stays the bar
+        criterion = min(criterion + tolerance, best.criterion)
+    is_whitened = is_supervised and recipe.has_whitened_steps and not recipe.is_taught
     if is_whitened and best is not None and best.round and best.rows == rows:
         criterion = _tolerate_noise(criterion, best.criterion, len(tasks))
-    has_feedback = (
-        recipe.feedback.name != "none"
-    )  # the rows do not measure its gain, so the last adapter is used
-    if best is None or best.rows != rows or has_feedback or criterion >= best.criterion:
+    if best is None or best.rows != rows or keeps_last_adapter(recipe) or criterion >= best.criterion:
         best = BestAdapter(policy.get(), round, criterion, rows)
         best.save(folder)
     if recipe.selfplay.name != "none" and not is_control:
@@ -76,6 +78,16 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
         store_completions(folder, sample)
     named = {f"validation/{name}": value for name, value in metrics.items()}
     return named | {"seconds/validate": time.perf_counter() - start}
+
+
+def keeps_last_adapter(recipe: Recipe) -> bool:
+    """Return whether a run's feedback may trade any held-out score for a gain that is not measured."""
+    return recipe.feedback.name != "none" and not recipe.is_taught
+
+
+def compute_tolerance(recipe: Recipe, tasks: int) -> float:
+    """Return how far a score on this many tasks may fall below the start's before the start is exported."""
+    return max(TAUGHT_TOLERANCE, TAUGHT_ROWS / tasks) + 1e-9 if recipe.is_taught else 0.0
 
 
 def _tolerate_noise(criterion: float, best: float, rows: int) -> float:

@@ -123,6 +123,7 @@ def _build_schedule(options: LessonOptions) -> Lessons:
         replay=options.replay,
         kl=options.kl,
         from_start=options.reference == "start",
+        all_demonstrations=isinstance(options.source, RunSourceOptions),
     )
 
 

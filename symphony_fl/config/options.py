@@ -175,6 +175,13 @@ class Recipe(Options):
         return not (self.privacy.epsilon and lacks_test)
 
     @property
+    def is_taught(self) -> bool:
+        """Whether an earlier adapter learns its run's feedback, or examples of calls, which no held-out task measures."""
+        source = getattr(self.feedback, "source", None)
+        has_examples = any(rows.has_tools and rows.questions for rows in self.tasks.rows)
+        return bool(self.adapter.start) and (has_examples or getattr(source, "name", "") == "run")
+
+    @property
     def has_targets(self) -> bool:
         """Whether every skill is in `tasks.rows` with answers that can serve as supervised targets.
 

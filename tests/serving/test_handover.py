@@ -54,6 +54,13 @@ def is_same_adapter(one, other):
     return all(np.array_equal(tensor, others[name]) for name, tensor in tensors.items())
 
 
+def test_teaching_that_harms_the_other_requests_keeps_the_start(trained_run, worse, tmp_path):
+    feedback = ["feedback=lessons", "feedback.source=run", f"feedback.source.path={trained_run.folder}"]
+    result = run_here(f"{worse['folder']}/recipe.json", [*feedback, "feedback.replay=0"], tmp_path / "run")
+    assert result["accuracy_after"] < result["accuracy_before"]
+    assert is_same_adapter(tmp_path / "run/agents/0000/adapter", trained_run.folder / "agents/0000/adapter")
+
+
 def test_a_run_that_got_worse_hands_over_its_start(trained_run, worse, tmp_path, caplog):
     run, start = worse["folder"], trained_run.folder / "agents/0000/adapter"
     assert worse["accuracy_after"] < worse["accuracy_before"], "the result describes the last adapter"

@@ -10,6 +10,7 @@ import pytest
 from in_this_process import play
 from safetensors.numpy import load_file
 
+from clients.agents import validation
 from clients.agents.shared_work import compute_parts
 from symphony_fl.build.checks import check_recipe
 from symphony_fl.build.components import (
@@ -18,6 +19,7 @@ from symphony_fl.build.components import (
     install_sources,
     list_validation_tasks,
 )
+from symphony_fl.build.learners import recipe_policy
 from symphony_fl.build.samplers import recipe_sampler
 from symphony_fl.cli.main import main
 from symphony_fl.config.recipe import RecipeError, load_recipe
@@ -146,6 +148,24 @@ def test_the_best_adapter_is_exported_and_every_adapter_is_evaluated_once(plan_r
 def test_a_run_with_feedback_keeps_its_last_adapter(plan_rewarded, tmp_path):
     recipe = plan_rewarded("falling", "rounds=2", "feedback=lessons", "feedback.replay=0")
     assert recipe.tasks.patience == 0 and play(recipe, tmp_path / "run")["best_rounds"] == [2]
+
+
+@pytest.mark.parametrize(
+    ("scores", "exported"), [((0.9, 0.89, 0.885), 2), ((0.9, 0.89, 0.87), 1), ((0.9, 0.5, 0.5), 0)]
+)
+def test_a_taught_run_may_lose_two_points_against_its_start(
+    plan_rewarded, tmp_path, monkeypatch, scores, exported
+):
+    recipe = plan_rewarded("flat", "rounds=2", "feedback=lessons", "feedback.replay=0")
+    install_sources(recipe)
+    policy = recipe_policy(recipe)
+    monkeypatch.setattr(type(recipe), "is_taught", True)
+    monkeypatch.setattr(validation, "TAUGHT_ROWS", 0)
+    (home := tmp_path / "run/agents/0000").mkdir(parents=True)
+    for round, score in enumerate(scores):
+        monkeypatch.setattr(validation, "fmean", lambda values, score=score: score)
+        metrics = validation.validate_adapter(policy, recipe, round, home)
+    assert metrics["validation/best_round"] == exported
 
 
 @pytest.mark.parametrize("override", ["seed=0", "exchange.rule=tree", "strategy=fedavg"])

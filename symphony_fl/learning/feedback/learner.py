@@ -23,7 +23,7 @@ from symphony_fl.learning.feedback.algorithms.private_dpo import PrivateDPO
 from symphony_fl.learning.feedback.algorithms.rehearsal import Rehearsal
 from symphony_fl.learning.feedback.algorithms.reward_model import RewardModel
 from symphony_fl.learning.feedback.algorithms.student import Student
-from symphony_fl.learning.feedback.contents import Content
+from symphony_fl.learning.feedback.contents import Content, Demonstration
 from symphony_fl.learning.feedback.privacy import RandomizedLabels
 from symphony_fl.learning.feedback.readable import readable_contents
 from symphony_fl.learning.feedback.rendering import extract_content
@@ -65,6 +65,7 @@ class Lessons:
     kl : coefficient of the KL penalty on the rehearsed answers.
     from_start : use the run's initial adapter as the reference policy, instead of the adapter at the start of
         each algorithm's steps.
+    all_demonstrations : also train on those of held-out prompts, because people expect each correction to count.
     """
 
     first_round: int
@@ -74,6 +75,7 @@ class Lessons:
     replay: float
     kl: float
     from_start: bool
+    all_demonstrations: bool = False
 
     def due(self, round: int) -> bool:
         """Return whether the round includes feedback training."""
@@ -187,6 +189,8 @@ class TaughtLearner:
             if self.labels is None
             else self.labels.draw_records(store, num_records, rng)
         )
+        if plan.all_demonstrations and algorithm.kinds == (Demonstration.kind,):
+            records += store.draw(algorithm.kinds, num_records, rng, held_out=True)
         drawn = [extract_content(record, self.skills) for record in records]
         if not drawn:
             return 0

@@ -18,7 +18,7 @@ from symphony_fl.learning.model.tokenizer import left_padded
 from symphony_fl.learning.prompts.context import prompt_tokens
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.rl.batches import TextRows
-from symphony_fl.learning.rl.micro_batches import split_rows
+from symphony_fl.learning.rl.micro_batches import measure_common_start, split_rows
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.tools.episode import Target
 
@@ -54,8 +54,9 @@ def compute_episode_losses(
     )
     rows = TextRows(*parts)
     margins_B1 = torch.tensor(margins, device=base.device).unsqueeze(1)
+    common = measure_common_start(rows.tokens)  # so that all steps divide their rows at the same token
     for selected in split_rows(gradient.policy.forward(train=True), rows.tokens, "train"):
-        scores_BT = rows[selected].logprobs(gradient.policy.forward(train=True))
+        scores_BT = rows[selected].logprobs(gradient.policy.forward(train=True, common_start=common))
         own_BT = weights_BT[selected, : scores_BT.shape[1]]
         avoided_BT = scores_BT.clamp(max=-1e-6)
         log_odds_BT = avoided_BT - (-avoided_BT.expm1()).log()

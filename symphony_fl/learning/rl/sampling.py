@@ -65,6 +65,7 @@ from symphony_fl.tools.episode import (
 logger = logging.getLogger(__name__)
 
 TOKENS_PER_BATCH = 16384  # of greedy decoding, so that callers can report progress
+USUAL_NUCLEUS = 4096  # tokens, which nearly always hold `top_p`
 EPISODE_ROOM = 512  # tokens per episode for which memory is planned at first
 
 Observer = Callable[[int, list[int]], bool]
@@ -651,10 +652,21 @@ def _keep_nucleus(logprobs: torch.Tensor, top_p: float) -> torch.Tensor:
     """Mask all but the fewest most probable tokens whose probabilities reach `top_p`."""
     if top_p >= 1:
         return logprobs
-    ranked, order = logprobs.sort(dim=1, descending=True, stable=True)
+    if (
+        logprobs.is_cpu and logprobs.shape[1] > USUAL_NUCLEUS
+    ):  # there, sorting takes a quarter of a decoding step
+        ranked, order = logprobs.topk(USUAL_NUCLEUS, dim=1)
+        if (ranked.exp().sum(dim=1) >= top_p).all():
+            return _select_nucleus(logprobs, ranked, order, top_p)
+    return _select_nucleus(logprobs, *logprobs.sort(dim=1, descending=True, stable=True), top_p)
+
+
+def _select_nucleus(
+    logprobs: torch.Tensor, ranked: torch.Tensor, order: torch.Tensor, top_p: float
+) -> torch.Tensor:
     outside = ranked.exp().cumsum(dim=1) - ranked.exp() >= top_p
     outside[:, 0] = False
-    return logprobs.masked_fill(outside.scatter(1, order, outside), -torch.inf)
+    return torch.full_like(logprobs, -torch.inf).scatter(1, order, ranked.masked_fill(outside, -torch.inf))
 
 
 def uniforms(rows: int, length: int, temperature: float, seed: int | Sequence[int] | None) -> torch.Tensor:

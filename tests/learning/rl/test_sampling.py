@@ -262,3 +262,12 @@ def test_invalid_arguments_are_rejected(
 ) -> None:
     with pytest.raises(ValueError, match=message):
         generate(model, tokenizer, prompts, max_new_tokens=tokens, temperature=temperature, seed=seed)
+
+
+@pytest.mark.parametrize("spread", [0.5, 6.0])
+def test_the_nucleus_has_the_fewest_likeliest_tokens_that_reach_its_mass(spread):
+    logits = spread * torch.randn(3, 2 * sampling.USUAL_NUCLEUS, generator=torch.Generator().manual_seed(0))
+    logprobs = logits.log_softmax(dim=1)
+    for row, kept in zip(logprobs, sampling._keep_nucleus(logprobs, 0.85).isfinite(), strict=True):
+        assert row[kept].min() >= row[~kept].max()
+        assert row[kept].exp().sum() - row[kept].min().exp() < 0.85 <= row[kept].exp().sum()
