@@ -176,7 +176,7 @@ class Recipe(Options):
 
     @property
     def is_taught(self) -> bool:
-        """Whether an earlier adapter learns its run's feedback, or examples of calls, which no held-out task measures."""
+        """Whether an earlier adapter learns its run's feedback or examples of calls, which no test measures."""
         source = getattr(self.feedback, "source", None)
         has_examples = any(rows.has_tools and rows.questions for rows in self.tasks.rows)
         return bool(self.adapter.start) and (has_examples or getattr(source, "name", "") == "run")
