@@ -31,6 +31,7 @@ from symphony_fl.storage.validation_scores import read_validation_scores, store_
 CONTROL_TOLERANCE = 0.07  # two of 32 questions, about the standard error of a paired difference
 TAUGHT_TOLERANCE = 0.02  # of the score, which corrections may cost
 TAUGHT_ROWS = 2  # or as many tasks, since fewer differ by chance
+MAX_TAUGHT_TOLERANCE = 0.05
 LOSS_TOLERANCE = 2.0  # over the root of the number of rows: a quarter of the loss on 64 rows
 
 
@@ -87,7 +88,8 @@ def keeps_last_adapter(recipe: Recipe) -> bool:
 
 def compute_tolerance(recipe: Recipe, tasks: int) -> float:
     """Return how far a score on this many tasks may fall below the start's before the start is exported."""
-    return max(TAUGHT_TOLERANCE, TAUGHT_ROWS / tasks) + 1e-9 if recipe.is_taught else 0.0
+    tolerance = min(max(TAUGHT_TOLERANCE, TAUGHT_ROWS / tasks), MAX_TAUGHT_TOLERANCE)
+    return tolerance + 1e-9 if recipe.is_taught else 0.0
 
 
 def _tolerate_noise(criterion: float, best: float, rows: int) -> float:

@@ -126,6 +126,9 @@ def test_clients_converse_with_devices_and_a_correction_trains_the_one_that_answ
             assert http.post(f"{path}/feedback", json=rating).status_code == 204
             http.post("/login", data={"token": token})
             assert [http.get(page).status_code for page in ("/", "/network", "/impact")] == [200] * 3
+            form = {"answer": step["elected"], "correction": "You are Myra."}
+            changed = http.post(f"{path.removeprefix('/v1')}/worth", data=form)
+            assert changed.status_code == 409 and "You are Mira." in http.get("/").text
 
     devices.before_training, devices.error = use_gateway, None
     try:

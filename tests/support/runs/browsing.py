@@ -18,11 +18,11 @@ needs_browser = pytest.mark.skipif(CHROMIUM is None, reason="no Chromium here")
 
 
 @contextmanager
-def serve(parts):
-    """Yield the address of a gateway on a real port."""
+def serve(parts, *tls):
+    """Yield the address of a gateway on a real port, with TLS if a certificate and its key are given."""
     listening = socket.create_server(("127.0.0.1", 0))
-    url = f"http://127.0.0.1:{listening.getsockname()[1]}"
-    server = uvicorn.Server(configured(create_app(parts, url)))
+    url = f"{'https' if tls else 'http'}://127.0.0.1:{listening.getsockname()[1]}"
+    server = uvicorn.Server(configured(create_app(parts, url), *tls))
     thread = threading.Thread(target=server.run, kwargs={"sockets": [listening]}, daemon=True)
     thread.start()
     while not server.started:
