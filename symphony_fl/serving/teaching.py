@@ -30,6 +30,7 @@ def teaching_of(folder: Path) -> list[str]:
         return [
             f"adapter.start={folder}",
             f"rounds={TOOL_ROUNDS}",
+            f"tasks.evaluate_every={TOOL_ROUNDS}",
             f"tasks.rows={json.dumps([rows], ensure_ascii=False)}",
         ]
     sizes = ["feedback.steps=24"]
