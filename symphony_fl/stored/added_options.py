@@ -173,7 +173,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
 
 # The defaults up to release 0.5, whose saved `recipe.yaml` omitted them. List a default here when you change it.
 CHANGED_DEFAULTS: dict[type[Options], dict[str, Any]] = {
-    RequestsOptions: {"group": 3, "weight": 0.4, "incomplete": 0.05},
+    RequestsOptions: {"group": 3, "weight": 0.4, "unserved": 0.1, "incomplete": 0.05},
     RowsOptions: {
         "layout": "plain",
         "linking": "words",
