@@ -9,7 +9,7 @@ in digest order from a random start, wrapping around. This samples without repla
 lookup, and does not depend on the insertion order.
 
 A tenth of all prompts is held out (`skills/base.is_reserved`): their records are used only for
-evaluation.
+evaluation, except that `symphony teach` trains on all demonstrations.
 
 The store also holds experts' guides, with counts of the answers that lacked their required elements.
 """

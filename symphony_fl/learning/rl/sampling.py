@@ -652,9 +652,8 @@ def _keep_nucleus(logprobs: torch.Tensor, top_p: float) -> torch.Tensor:
     """Mask all but the fewest most probable tokens whose probabilities reach `top_p`."""
     if top_p >= 1:
         return logprobs
-    if (
-        logprobs.is_cpu and logprobs.shape[1] > USUAL_NUCLEUS
-    ):  # there, sorting takes a quarter of a decoding step
+    # On a CPU, sorting the whole vocabulary takes a quarter of a decoding step.
+    if logprobs.is_cpu and logprobs.shape[1] > USUAL_NUCLEUS:
         ranked, order = logprobs.topk(USUAL_NUCLEUS, dim=1)
         if (ranked.exp().sum(dim=1) >= top_p).all():
             return _select_nucleus(logprobs, ranked, order, top_p)
