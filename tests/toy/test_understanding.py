@@ -196,11 +196,19 @@ def test_any_text_is_parsed_clarified_or_rejected(text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "text", ["3 minus 9", "3-4", "three minus four", "take 4 from 2", "subtract 4 from 3"]
+    "text",
+    ["3 minus 9", "3-4", "three minus four", "take 4 from 2", "subtract 4 from 3", "I had 3 and lost 9"],
 )
 def test_a_negative_difference_is_not_reversed(text):
     with pytest.raises(RequestError, match="negative result"):
         DECOMPOSER.clauses(text)
+
+
+@pytest.mark.parametrize(
+    "text", ["take 3 from 9", "3 less than 9", "the difference of 3 and 9", "I had 9 and lost 3"]
+)
+def test_the_words_order_a_difference(text):
+    assert [one.question for one in DECOMPOSER.clauses(text)] == [("9-3",)]
 
 
 def test_each_example_is_a_clear_request_for_its_skill():

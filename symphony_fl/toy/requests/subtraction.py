@@ -1,38 +1,38 @@
-"""A check of a subtraction. Both readers take the smaller number from the larger, as most requests mean."""
+"""A check of a subtraction. Both readers take the smaller number from the larger, whatever their order."""
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 
 from symphony_fl.requests.interpretation import Clause
 from symphony_fl.requests.request import RequestError
-from symphony_fl.toy.requests.words import words_of
+from symphony_fl.toy.requests.words import Word, words_of
 
-_BEFORE_SUBTRAHEND = frozenset(("minus", "-", "\N{MINUS SIGN}", "less", "away", "subtract", "deduct", "by"))
+_REVERSING = frozenset(("from", "off", "of", "than", "before", "ago", "back"))  # between the numbers
+_UNORDERED = frozenset(("difference", "between", "apart", "far", "missing"))  # anywhere
 
 
 def check_subtractions(text: str, clauses: Sequence[Clause]) -> None:
-    """Raise RequestError if a step would subtract from a number that the request says to take away, or the reverse."""
+    """Raise RequestError if a step takes its numbers in an order for which the request gives no reason."""
     words = words_of(text)
-    counts = Counter(word.whole for word in words)
-    texts = ["", *(word.text for word in words), ""]
-    subtrahends = set()
-    minuends = set()
-    for before, word, after in zip(texts, words, texts[2:], strict=False):
-        if word.kind == "number" and counts[word.whole] == 1:
-            if before in _BEFORE_SUBTRAHEND:
-                subtrahends.add(word.whole)
-            elif (
-                before == "from"
-                and after != "to"
-                and any(one.kind == "number" for one in words if one.end < word.start)
-            ):
-                minuends.add(word.whole)
     for clause in clauses:
         if clause.cards and clause.card.meaning == "subtract":
-            first, _, second = "".join(
-                one if isinstance(one, str) else "#" for one in clause.question
-            ).partition("-")
-            if first in subtrahends or second in minuends:
-                raise RequestError(f"{text[:200]!r}: has a negative result, which the agents cannot compute")
+            question = "".join(one if isinstance(one, str) else "#" for one in clause.question)
+            places = [
+                [index for index, word in enumerate(words) if word.kind == "number" and word.whole == number]
+                for number in question.partition("-")[::2]
+            ]
+            if all(len(one) == 1 for one in places) and not _is_ordered(words, places[0][0], places[1][0]):
+                raise RequestError(
+                    f"{text[:200]!r}: seems to have a negative result, which the agents cannot compute; "
+                    "otherwise, write it like 42 minus 3"
+                )
+
+
+def _is_ordered(words: Sequence[Word], minuend: int, subtrahend: int) -> bool:
+    """Return whether the words allow taking the number at the index `subtrahend` from that at `minuend`."""
+    if not _UNORDERED.isdisjoint(word.text for word in words):
+        return True
+    if minuend < subtrahend:
+        return words[subtrahend - 1].text not in ("from", "off")
+    return not _REVERSING.isdisjoint(word.text for word in words[subtrahend:minuend])
