@@ -128,7 +128,29 @@ def _extend_draft(draft: Any) -> Callable[..., Validator]:
         if isinstance(value, str) and not match_pattern(pattern, value):
             yield jsonschema.ValidationError(f"{value!r} does not match {pattern!r}")
 
-    return jsonschema.validators.extend(draft, {"pattern": check_pattern})  # type: ignore[no-untyped-call,no-any-return]
+    def check_matching(validator: Validator, patterns: Schema, value: Any, schema: Schema) -> Any:
+        return draft.VALIDATORS["properties"](validator, _match_names(patterns, value), value, schema)
+
+    def check_others(validator: Validator, others: Any, value: Any, schema: Schema) -> Any:
+        known = _match_names(schema.get("patternProperties", {}), value) | schema.get("properties", {})
+        return draft.VALIDATORS["additionalProperties"](validator, others, value, {"properties": known})
+
+    # The library's own keywords use Python's patterns, without a time limit.
+    keywords = {
+        "pattern": check_pattern,
+        "patternProperties": check_matching,
+        "additionalProperties": check_others,
+    }
+    return jsonschema.validators.extend(draft, keywords)  # type: ignore[no-untyped-call,no-any-return]
+
+
+def _match_names(patterns: Schema, value: Any) -> dict[str, Schema]:
+    """Return the `properties` that `patternProperties` amount to for a value."""
+    return {
+        name: {"allOf": matching}
+        for name in (value if isinstance(value, dict) else ())
+        if (matching := [schema for pattern, schema in patterns.items() if match_pattern(pattern, name)])
+    }
 
 
 @cache

@@ -328,8 +328,11 @@ def log_comparison(
         if page is not None:
             client.log_artifact(parent, str(page))
         client.set_tag(parent, "mlflow.note.content", text)
-        for child in children:
-            client.set_tag(child, "mlflow.parentRunId", parent)
+        for run in runs:
+            if run.info.lifecycle_stage == "active":
+                client.set_tag(run.info.run_id, "mlflow.parentRunId", parent)
+            else:
+                LOG.warning("the MLflow run %s is deleted, so the comparison lacks it", run.info.run_name)
         client.set_terminated(parent, "FINISHED", max(run.info.end_time or 0 for run in runs))
     return where, parent
 

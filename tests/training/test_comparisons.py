@@ -215,7 +215,7 @@ def test_stops_while_recording_leave_no_gap(home, plan, write_tickets, interrupt
     "browse", [pytest.param(False, marks=pytest.mark.integration), pytest.param(True, marks=pytest.mark.slow)]
 )
 def test_a_comparison_of_files_resumes_and_opens_in_mlflow(
-    started, write_tickets, chat_model, interrupt, tmp_path, capsys, browse
+    started, write_tickets, chat_model, interrupt, tmp_path, capsys, caplog, browse
 ):
     from mlflow import MlflowClient
 
@@ -241,6 +241,10 @@ def test_a_comparison_of_files_resumes_and_opens_in_mlflow(
     assert client.get_run(before.info.run_id).info == before.info
     if browse:
         check_comparison_page(link, tmp_path / "page.png")
+    client.delete_run(before.info.run_id)
+    assert main(words) == 0
+    output = capsys.readouterr()
+    assert link in output.out and "is deleted" in output.err + caplog.text
 
 
 def check_comparison_page(link, screenshot):

@@ -95,6 +95,14 @@ def test_texts_have_their_format_or_pattern(tmp_path, schema, pattern):
     assert len(set(values)) > 10
 
 
+def test_names_of_properties_match_ecma_patterns():
+    validator = schemas.compile_schema(
+        {"patternProperties": {r"^\p{L}+$": INTEGER}, "additionalProperties": False}
+    )
+    assert validator.is_valid({"été": 1}) and validator.is_valid("no object")
+    assert not validator.is_valid({"été": "text"}) and not validator.is_valid({"a1": 1})
+
+
 @pytest.mark.parametrize("key", ["prefixItems", "items"])
 def test_a_tuple_has_its_items(tmp_path, key):
     values = draw_values(tmp_path, PAIR | {key: [INTEGER, {"type": "boolean"}]})
