@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from symphony_fl.sources.tools.words import spell_name
@@ -52,6 +52,12 @@ class Cue:
             return f"{_introduce(self.tool)}\nAsk: {missing}\nAnswer: {facts}\nAssistant:"
         omitted = f"\nOmit: {missing}" if missing else ""
         return f"{_introduce(self.tool)}{omitted}\nSay: {facts or 'nothing more'}{USER}"
+
+    def negate(self) -> Cue:
+        """Return the cue of a user who wants the tool not to run."""
+        name, text = self.tool["name"], self.tool["description"]
+        opposite = {"name": f"do_not_{name}", "description": f"Do not {text[:1].lower()}{text[1:]}"}
+        return replace(self, tool={**self.tool, **opposite})
 
     def format_plainly(self) -> Wording:
         """Return a program's wording."""

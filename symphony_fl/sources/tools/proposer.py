@@ -86,7 +86,8 @@ class DialogueProposer:
         tasks = []
         for offer, examples, planned, own in zip(offers, given, plans, written, strict=True):
             plain = [] if own else list(map(composer.compose, planned))
-            meter.add("proposals/written", len(own), len(own) + len(plain))
+            if planned:
+                meter.add("proposals/written", len(own), len(own) + len(plain))
             chosen = examples + (own or _drop_reserved(plain, reserved) or plain)
             if not chosen:
                 continue

@@ -2,6 +2,7 @@
 
 A turn must pass `checks.py`. It must also be clearly likelier for its own cue than for a slightly different one: with
 a similar tool, another choice, or two values exchanged. That rejects "increase the quota" for a tool that sets it.
+Nor may it suit the cue's negation much better.
 """
 
 from __future__ import annotations
@@ -55,6 +56,7 @@ RIVALS = 2  # tools or choices against which a turn is compared
 MAX_CHOICES = 4  # of a value that a turn must not imply
 LEAD = 1.5  # of a turn's log-probability over that for a similar tool or another choice
 ORDER_LEAD = 0.3  # and over that for two values exchanged, on which it depends less
+NEGATION_LEAD = -2.5  # and over that for the negated cue, which explains a plain request about as well
 _INSTRUCTION = "Continue each text in the same way. Use every given value, and add none."
 
 
@@ -224,6 +226,8 @@ def _list_rivals(
     def reword(words: Mapping[Fact, str]) -> Cue:
         return replace(cue, facts=[one._replace(words=words.get(one, one.words)) for one in cue.facts])
 
+    if not cue.is_answer:
+        yield cue.negate(), NEGATION_LEAD
     others = (tools[name] for name in ([] if cue.is_answer else find_similar(cue.tool["name"])))
     fitting = (tool for tool in others if all(one.name in tool["parameters"]["properties"] for one in free))
     for tool in islice(fitting, RIVALS):

@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 import torch
 from chat_models import save_chat_model
+from pretrained import smollm2_or_skip
 
 from symphony_fl.learning.model.adapters import get_policy
 from symphony_fl.learning.prompts.task_form import TaskForm
@@ -89,11 +90,21 @@ def test_a_writer_without_preferences_keeps_only_turns_without_a_rival(tmp_path,
     assert attempt.fault == fault
 
 
+@pytest.mark.integration
+def test_a_request_not_to_use_a_tool_is_rejected():
+    policy = get_policy(str(smollm2_or_skip()), "none", "float32", "cpu", "lora", 4, 8.0, "all-linear")
+    tool = build_signature("cancel_order", "Cancel an order.", {"properties": {"id": {"type": "integer"}}})
+    texts = ["cancel order 42", "Please cancel order 42", "do not cancel order 42", "Don't cancel order 42"]
+    attempts = [Attempt(Cue(tool, [Fact("id", 42, "42")]), Wording(text), "") for text in texts]
+    checked = Writer(policy, None).reject_unclear(attempts, {"cancel_order": tool})
+    assert [one.fault for one in checked] == ["", "", "ambiguous", "ambiguous"]
+
+
 def test_a_similar_tool_is_a_rival_with_each_choice_that_it_needs():
     move = build_signature("move_door", "Move one.", {"properties": PROPERTIES, "required": ["state"]})
     tools = {name: build_signature(name, "", {}) for name in ("set_lamp", "set_bell")} | {"move_door": move}
     attempt = Attempt(Cue(DOOR, [ATTIC, HOURS]), Wording("three hours for the attic"), "")
-    rivals = [cue for cue, _ in _list_rivals(attempt, tools, lambda name: list(tools))]
+    _, *rivals = (cue for cue, _ in _list_rivals(attempt, tools, lambda name: list(tools)))
     assert [(cue.tool, [fact.words for fact in cue.facts]) for cue in rivals] == [
         (move, ["Attic", state, "3"]) for state in ("open", "shut")
     ]
