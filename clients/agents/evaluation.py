@@ -23,7 +23,12 @@ from clients.agents.fair_start import score_likeliest_labels
 from clients.agents.greedy_answers import Answers, answer_tasks, hash_tasks
 from clients.agents.shared_work import open_shared_folder
 from clients.agents.start_sample import answer_failing_sample
-from clients.agents.validation import compute_tolerance, keeps_last_adapter, validate_adapter
+from clients.agents.validation import (
+    compute_tolerance,
+    keeps_last_adapter,
+    score_uncorrected,
+    validate_adapter,
+)
 from symphony_fl.build.components import held_out_tasks
 from symphony_fl.build.generalization import harder_tasks, unseen_tasks
 from symphony_fl.build.sources import get_source
@@ -90,6 +95,8 @@ def evaluation(
         write_curve(folder, curve)
         return metrics, solved
     score = metrics["accuracy/mean"] if recipe.has_answers else metrics.get("reward/held_out", -math.inf)
+    if recipe.is_taught and recipe.has_answers:
+        score = score_uncorrected(recipe, answers)
     last = BestAdapter(policy.get(), round, score, hash_tasks(tasks), curve)
     return metrics | _export_better(policy, last, compute_tolerance(recipe, len(tasks)), folder), solved
 

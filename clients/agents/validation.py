@@ -14,12 +14,11 @@ import time
 from pathlib import Path
 from statistics import fmean
 
-from clients.agents.greedy_answers import answer_tasks, hash_tasks
+from clients.agents.greedy_answers import Answers, answer_tasks, hash_tasks
 from clients.agents.shared_work import open_shared_folder
 from symphony_fl.build.components import list_validation_tasks
-from symphony_fl.build.sources import (
-    get_source,
-)
+from symphony_fl.build.feedback import list_corrected_prompts
+from symphony_fl.build.sources import get_source
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.selfplay.gate import compute_share
@@ -63,7 +62,7 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
     is_control = all(task.origin == CONTROL for task in tasks)
     tolerance = max(CONTROL_TOLERANCE * is_control, compute_tolerance(recipe, len(tasks)))
     if recipe.is_taught:
-        criterion = metrics["score"]
+        criterion = score_uncorrected(recipe, answers)
     if tolerance and best is not None and best.rows == rows:  # the start's criterion stays the bar
         criterion = min(criterion + tolerance, best.criterion)
     is_whitened = is_supervised and recipe.has_whitened_steps and not recipe.is_taught
@@ -84,6 +83,13 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
 def keeps_last_adapter(recipe: Recipe) -> bool:
     """Return whether a run's feedback may trade any held-out score for a gain that is not measured."""
     return recipe.feedback.name != "none" and not recipe.is_taught
+
+
+def score_uncorrected(recipe: Recipe, answers: Answers) -> float:
+    """Return the mean score without the corrected tasks, whose gain would hide a loss on the others."""
+    corrected = list_corrected_prompts(recipe)
+    pairs = zip(answers.tasks, answers.scores, strict=True)
+    return fmean([score for task, score in pairs if task.prompt not in corrected] or [0.0])
 
 
 def compute_tolerance(recipe: Recipe, tasks: int) -> float:

@@ -1,8 +1,7 @@
 """The gain from requests and corrections: `symphony teach` against the same run with the feedback discarded.
 
 After a short run of four agents, a simulated requester sends 200 requests for the four hardest skills and
-corrects the wrong answers. Half of the agents lose their feedback, so they can learn it only from their
-neighbours' updates. No request is a held-out task. Needs the extra `gateway`.
+corrects the wrong answers. No request is a held-out task. Needs the extra `gateway`.
 """
 
 from __future__ import annotations
@@ -22,7 +21,6 @@ from symphony_fl.gateways.app import parts_of
 from symphony_fl.gateways.context import Parts
 from symphony_fl.gateways.store import Opinion
 from symphony_fl.gateways.views import view_of
-from symphony_fl.learning.feedback.store import FILE
 from symphony_fl.learning.skills import Task, get_skill
 from symphony_fl.learning.skills.requested import requested_task
 from symphony_fl.requests.request import Request
@@ -40,7 +38,6 @@ REQUESTS = 200
 SEEDS = (0, 1, 2)
 FIRST = ("rounds=4", "tasks.evaluate_every=4")
 AFTERWARDS = ("rounds=3", "learner.steps=2", "tasks.evaluate_every=3")
-TAUGHT = 2  # agents that retain their feedback
 
 
 def run(seeds: tuple[int, ...] = SEEDS) -> dict[str, object]:
@@ -72,8 +69,6 @@ def _run_seed(seed: int, folder: Path) -> dict[str, dict[str, float]]:
     )
     parts = parts_of(first.folder)
     asyncio.run(_send_requests(parts, seed))
-    for agent in parts.run.agents[TAUGHT:]:
-        (agent.home / FILE).unlink(missing_ok=True)
     accuracies = {"before": _measure_accuracy(first)}
     for name, overrides in (
         ("taught", teaching_of(first.folder)),
@@ -122,21 +117,10 @@ def _phrase_request(task: Task) -> str:
 
 
 def _measure_accuracy(result: Result) -> dict[str, float]:
-    """Return three mean held-out accuracies of a run.
-
-    Two are on the requested skills: of the first `TAUGHT` agents, which retain their feedback, and of the others. The
-    third is of all agents on the other skills.
-    """
+    """Return the agents' mean held-out accuracy on the requested skills, and on the others."""
     agents = [agent.skills for agent in FinishedRun(result.folder).agents]
-
-    def mean(some: list[dict[str, float]], *, requested: bool) -> float:
-        """Average the per-skill scores of `some` agents over the skills in `WORDS` if `requested`, else the others."""
-        return fmean(
-            score for agent in some for skill, score in agent.items() if (skill in WORDS) is requested
-        )
-
+    scores = [pair for skills in agents for pair in skills.items()]
     return {
-        "told": mean(agents[:TAUGHT], requested=True),
-        "not told": mean(agents[TAUGHT:], requested=True),
-        "other skills": mean(agents, requested=False),
+        "requested skills": fmean(score for skill, score in scores if skill in WORDS),
+        "other skills": fmean(score for skill, score in scores if skill not in WORDS),
     }

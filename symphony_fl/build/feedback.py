@@ -34,7 +34,7 @@ from symphony_fl.config.feedback import (
 from symphony_fl.config.option import ComponentOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.errors import printable
-from symphony_fl.learning.feedback.contents import Guide
+from symphony_fl.learning.feedback.contents import Demonstration, Guide
 from symphony_fl.learning.feedback.conversions import comparisons
 from symphony_fl.learning.feedback.privacy import RandomizedLabels, epsilon_spent, flip_rate
 from symphony_fl.learning.feedback.raters import Raters
@@ -222,7 +222,8 @@ def open_store(recipe: Recipe, agent: int, path: Path) -> FeedbackStore:
 def _read_agent_records(recipe: Recipe, agent: int) -> Iterator[Record]:
     """Yield the agent's records: every N-th of the feedback source and all expert guides, for N agents.
 
-    If the source is an earlier run, yield the same agent's store in that run.
+    If the source is an earlier run, yield the same agent's store in that run, and the other agents' corrections,
+    because the router may send a corrected request to any of them.
     """
     options = recipe.feedback
     if not isinstance(options, LessonOptions) or not isinstance(options.source, RunSourceOptions):
@@ -230,10 +231,27 @@ def _read_agent_records(recipe: Recipe, agent: int) -> Iterator[Record]:
             if index % recipe.agents == agent or isinstance(record.content, Guide):
                 yield record
         return
-    earlier = home_folder(Path(options.source.path).expanduser(), agent) / FILE
-    if earlier.is_file():  # an agent without feedback has no store
-        with closing(FeedbackStore(earlier)) as store:
-            yield from store
+    for owner, record in _read_earlier_records(recipe):
+        if owner == agent or isinstance(record.content, Demonstration):
+            yield record
+
+
+def _read_earlier_records(recipe: Recipe) -> Iterator[tuple[int, Record]]:
+    """Yield each agent's index with its records in the run that is the feedback source, if one is."""
+    source = getattr(recipe.feedback, "source", None)
+    if not isinstance(source, RunSourceOptions):
+        return
+    for agent in range(recipe.agents):
+        file = home_folder(Path(source.path).expanduser(), agent) / FILE
+        if file.is_file():  # an agent without feedback has no store
+            with closing(FeedbackStore(file)) as store:
+                yield from ((agent, record) for record in store)
+
+
+def list_corrected_prompts(recipe: Recipe) -> set[str]:
+    """Return the prompts of the corrections that a run takes from an earlier one."""
+    contents = (record.content for _, record in _read_earlier_records(recipe))
+    return {one.prompt for one in contents if isinstance(one, Demonstration)}
 
 
 def _read_all_records(recipe: Recipe) -> Iterator[Record]:

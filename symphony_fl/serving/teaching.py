@@ -11,6 +11,7 @@ from symphony_fl.serving.tools.corrections import Corrections
 from symphony_fl.serving.tools.owner_tools import has_own_tools
 
 TOOL_ROUNDS = 4
+MAX_TASK_RATE = 5e-4  # the noise of larger task steps undoes corrections, and lowers the score
 
 
 def teaching_of(folder: Path) -> list[str]:
@@ -33,7 +34,10 @@ def teaching_of(folder: Path) -> list[str]:
             f"tasks.evaluate_every={TOOL_ROUNDS}",
             f"tasks.rows={json.dumps([rows], ensure_ascii=False)}",
         ]
-    sizes = ["feedback.steps=24"]
+    sizes = [
+        "feedback.steps=24",
+        f"learner.learning_rate={min(recipe.learner.learning_rate, MAX_TASK_RATE):e}",
+    ]
     if recipe.tasks.rows:
         sizes = ["feedback.steps=6", "feedback.batch=8", "feedback.replay=0"]
         sizes += ["tasks.patience=0"] if recipe.tasks.patience else []

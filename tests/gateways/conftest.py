@@ -15,6 +15,7 @@ import sqlalchemy as sql
 from answering_run import answering_run
 from browsing import CHROMIUM, PATIENCE, serve
 
+from symphony_fl.gateways.access import issue_personal_token
 from symphony_fl.gateways.app import parts_of
 from symphony_fl.gateways.context import Parts
 
@@ -63,3 +64,23 @@ def browser():
         opened = started.chromium.launch(executable_path=CHROMIUM, args=["--no-sandbox"])
         yield opened
         opened.close()
+
+
+@pytest.fixture
+def open_page(browser, served, parts):
+    """Return a function that signs a person in, in a browser context of their own."""
+    contexts = []
+
+    def sign_in(name, *roles):
+        contexts.append(browser.new_context(base_url=served))
+        contexts[-1].set_default_timeout(PATIENCE)
+        page = contexts[-1].new_page()
+        page.goto("/login")
+        page.fill("#token", issue_personal_token(parts.private_key, name, ["requester", *roles], 3600))
+        page.click("main button")
+        page.wait_for_url(lambda url: not url.endswith("/login"))
+        return page
+
+    yield sign_in
+    for context in contexts:
+        context.close()

@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 from answering_run import answering_run
-from browsing import PATIENCE, needs_browser, serve
+from browsing import PATIENCE, ask, needs_browser, serve
 from chat_models import save_chat_model
 from postgres_server import start_postgres
 from pretrained import encoder_or_skip
@@ -17,12 +17,6 @@ from symphony_fl.learning.skills import SKILLS
 
 expect = pytest.importorskip("playwright.sync_api").expect
 pytestmark = [pytest.mark.integration, needs_browser]
-
-
-def ask(page, text):
-    page.fill("#text", text)
-    page.click("form.card button")
-    expect(page.locator("article", has_text=text).locator(".completed")).to_be_visible()
 
 
 def test_a_correction_and_a_sign_out_survive_a_restart(browser, run, tmp_path):

@@ -1,47 +1,25 @@
 """Two people at the console, each in a real browser."""
 
-from contextlib import closing
-
 import pytest
-from answered import answered
-from browsing import PATIENCE, needs_browser
+from answered import answered, list_feedback
+from browsing import ask, needs_browser
 
-from symphony_fl.gateways.access import issue_personal_token
 from symphony_fl.gateways.console.session import SHOWN
-from symphony_fl.gateways.people import identify_person
-from symphony_fl.learning.feedback.store import FILE, FeedbackStore
+from symphony_fl.gateways.people import identify_person, identify_verifier
 
 expect = pytest.importorskip("playwright.sync_api").expect
 pytestmark = [pytest.mark.integration, needs_browser]
 
 
 @pytest.fixture
-def sign_in(browser, served, parts, request):
+def sign_in(open_page, parts, request):
     """Return a function that opens a person's page. Each test has people of its own, since agents keep feedback."""
-    contexts = []
 
-    def open_page(name):
+    def open_own(name):
         name = f"{name} {request.node.name}"[:64]
-        contexts.append(browser.new_context(base_url=served))
-        contexts[-1].set_default_timeout(PATIENCE)
-        page = contexts[-1].new_page()
-        page.goto("/login")
-        page.fill(
-            "#token", issue_personal_token(parts.private_key, name, ["requester", "reward", "partner"], 3600)
-        )
-        page.click("main button")
-        page.wait_for_url("/")
-        return page, identify_person(parts.private_key, name)
+        return open_page(name, "reward", "partner"), identify_person(parts.private_key, name)
 
-    yield open_page
-    for context in contexts:
-        context.close()
-
-
-def ask(page, text, state="completed"):
-    page.fill("#text", text)
-    page.click("form.card button")
-    expect(page.locator("article", has_text=text).locator(f".{state}")).to_be_visible()
+    return open_own
 
 
 def correct(page, text):
@@ -53,11 +31,8 @@ def correct(page, text):
     return answer
 
 
-def list_feedback(parts, giver):
-    contents = []
-    for agent in parts.run.agents:
-        with closing(FeedbackStore(agent.home / FILE)) as store:
-            contents += [record.content for record in store if record.provenance.giver == giver]
+def list_kinds(parts, giver):
+    contents = list_feedback(parts, giver)
     return sorted(((one.kind, getattr(one, "completion", "")) for one in contents), reverse=True)
 
 
@@ -86,8 +61,8 @@ def test_a_score_and_a_correction_are_both_kept(sign_in, parts):
         expect(page.get_by_role("status")).to_contain_text("Saved")
     ann.goto("/")
     expect(correct(ann, "cba")).to_contain_text("Your correction: cba")
-    assert list_feedback(parts, rater) == [("reward", "abc")]
-    assert list_feedback(parts, asker) == [("reward", "abc"), ("reward", "abc"), ("demonstration", "cba")]
+    assert list_kinds(parts, rater) == [("reward", "abc")]
+    assert list_kinds(parts, asker) == [("reward", "abc"), ("reward", "abc"), ("demonstration", "cba")]
 
 
 def test_a_correction_is_checked_shown_and_replaced(sign_in, parts):
@@ -96,15 +71,18 @@ def test_a_correction_is_checked_shown_and_replaced(sign_in, parts):
     ann.reload()
     expect(correct(ann, " ").get_by_role("alert")).to_contain_text("Write the right answer")
     expect(correct(ann, "abc").get_by_role("alert")).to_contain_text("the same as the answer")
-    assert list_feedback(parts, did) == []
+    assert list_kinds(parts, did) == []
     expect(correct(ann, "<b>cab")).to_contain_text("Your correction: <b>cab")
     ann.reload()
     expect(correct(ann, "cba")).to_contain_text("Your correction: cba")
-    assert list_feedback(parts, did) == [("reward", "abc"), ("demonstration", "cba")]
+    assert list_kinds(parts, did) == [("reward", "abc"), ("demonstration", "cba")]
+    bob, _ = sign_in("bob")
+    expect(bob.locator("article")).to_have_count(0)
 
 
 def test_text_survives_an_outage_and_a_sign_out(sign_in, parts):
     ann, did = sign_in("ann")
+    bob, _ = sign_in("bob")
     answered(parts, 1, ("abc", "bca"), did)
     ann.reload()
     ann.context.set_offline(True)
@@ -120,6 +98,31 @@ def test_text_survives_an_outage_and_a_sign_out(sign_in, parts):
     answer.get_by_role("button", name="Save").click()
     expect(answer.get_by_role("alert")).to_contain_text("signed out")
     expect(answer.locator("textarea")).to_have_value("cba")
+    ask(bob, "reverse fade")
+
+
+def test_a_right_answer_is_scored_although_the_verifier_has(sign_in, parts):
+    ann, _ = sign_in("ann")
+    bob, rater = sign_in("bob")
+    ann.check("input[name=consent]")
+    earlier = list_feedback(parts, identify_verifier(parts.private_key))
+    ask(ann, "reverse gab")
+    (verified,) = [
+        one for one in list_feedback(parts, identify_verifier(parts.private_key)) if one not in earlier
+    ]
+    bob.goto("/score")
+    bob.check(f"input[name=reward][value='{verified.reward}']")
+    bob.click("form.card button")
+    expect(bob.get_by_role("status")).to_contain_text("Saved")
+    assert list_feedback(parts, rater) == [verified]
+
+
+def test_each_example_on_the_page_is_answered(sign_in):
+    ann, _ = sign_in("ann")
+    examples = ann.locator("details q").all_text_contents()
+    assert examples
+    for example in examples:
+        ask(ann, example)
 
 
 def test_impact_counts_all_requests_and_repeats_the_corrected_ones(sign_in, parts):
@@ -151,13 +154,15 @@ def test_a_tie_and_a_skip_end_a_pair_for_that_person(sign_in, parts):
         ann.check(f"input[value={choice}]")
         ann.click("form.card button")
     expect(ann.locator(".none")).to_be_visible()
-    assert list_feedback(parts, did) == []
+    assert list_kinds(parts, did) == []
     bob.goto("/compare")
     expect(bob.locator(".asked")).to_contain_text("pair 2")
 
 
 def test_older_requests_are_on_further_pages(sign_in, parts):
     ann, did = sign_in("ann")
+    bob, _ = sign_in("bob")
+    ask(bob, "reverse cafe")
     for number in range(1, SHOWN + 2):
         answered(parts, number, ("abc", f"request {number}."), did)
     ann.reload()

@@ -1,14 +1,13 @@
-"""Conversations with a run's own tools in a real browser. The model is real, but its turns are scripted."""
+"""Conversations with a run's own tools in a real browser. Before `teach`, the model's turns are scripted."""
 
 import pytest
-from browsing import PATIENCE, needs_browser, serve
-from chat_models import save_chat_model
+from browsing import needs_browser, serve
 from empty_store import empty_store
 from episodes import call, script_turns
+from pretrained import smollm2_or_skip
 
 from symphony_fl.build.components import build_row_skill
 from symphony_fl.cli.main import main
-from symphony_fl.gateways.access import issue_personal_token
 from symphony_fl.gateways.app import parts_of
 from symphony_fl.learning.skills import SKILLS
 from symphony_fl.serving.finished_run import FinishedRun
@@ -40,7 +39,7 @@ RING = call("ring", bell="tower", times=2)
 def run(tmp_path_factory):
     folder = tmp_path_factory.mktemp("bells")
     (folder / "bells.py").write_text(TOOLS)
-    model = save_chat_model(folder / "model", "smollm2")
+    model = str(smollm2_or_skip())
     words = [
         "--tools",
         str(folder / "bells.py"),
@@ -68,25 +67,6 @@ def log(run):
     return file
 
 
-@pytest.fixture
-def sign_in(browser, served, parts):
-    contexts = []
-
-    def open_page(name, *roles):
-        contexts.append(browser.new_context(base_url=served))
-        contexts[-1].set_default_timeout(PATIENCE)
-        page = contexts[-1].new_page()
-        page.goto("/login")
-        page.fill("#token", issue_personal_token(parts.private_key, name, ["requester", *roles], 3600))
-        page.click("main button")
-        page.wait_for_url("/chat")
-        return page
-
-    yield open_page
-    for context in contexts:
-        context.close()
-
-
 def script(parts, *turns):
     tokenizer = parts.run.policy(parts.run.agents[0]).base.transformers_tokenizer()
     return script_turns(choose_tool_format(tokenizer, False), turns)
@@ -98,8 +78,8 @@ def say(page, text):
     expect(page.locator("article.user").last).to_have_text(text)
 
 
-def test_a_reader_runs_at_once_and_an_effect_once_after_consent(sign_in, parts, log):
-    owner = sign_in("owner", "core")
+def test_a_reader_runs_at_once_and_an_effect_once_after_consent(open_page, parts, log):
+    owner = open_page("owner", "core")
     with script(parts, call("count_rings"), RING, Turn("Done.")):
         say(owner, "count, then ring the tower 2 times")
         expect(owner.locator(".result")).to_have_text("<b>0 rings")
@@ -114,8 +94,8 @@ def test_a_reader_runs_at_once_and_an_effect_once_after_consent(sign_in, parts, 
     expect(owner.locator(".result")).to_have_text(["<b>0 rings", "rung"])
 
 
-def test_another_message_declines_a_call(sign_in, parts, log):
-    owner = sign_in("owner", "core")
+def test_another_message_declines_a_call(open_page, parts, log):
+    owner = open_page("owner", "core")
     with script(parts, RING, Turn("Fine.")):
         say(owner, "ring the tower 2 times")
         waiting = owner.url
@@ -124,9 +104,9 @@ def test_another_message_declines_a_call(sign_in, parts, log):
     assert log.read_text() == ""
 
 
-def test_other_people_run_no_tool_and_see_no_conversation(sign_in, parts, log):
-    ann = sign_in("ann")
-    owner = sign_in("owner", "core")
+def test_other_people_run_no_tool_and_see_no_conversation(open_page, parts, log):
+    ann = open_page("ann")
+    owner = open_page("owner", "core")
     with script(parts, call("count_rings")):
         say(ann, "count the rings")
     expect(ann.locator("article").last).to_contain_text("needs the role core")
@@ -134,10 +114,16 @@ def test_other_people_run_no_tool_and_see_no_conversation(sign_in, parts, log):
     assert owner.request.get(ann.url).status == owner.request.post(f"{ann.url}/run").status == 404
 
 
-def test_a_corrected_call_is_an_example_of_the_next_run(sign_in, parts, browser, run, log, tmp_path, capsys):
+def test_a_corrected_call_is_right_after_teach(open_page, parts, browser, run, log, tmp_path, capsys):
     teach = ["teach", "--run", str(run), "--run-dir", str(tmp_path / "taught"), "--in-process", "rounds=1"]
+    teach += [
+        "selfplay.fraction=0",
+        "learner.steps=16",
+        "learner.supervised=1",
+        "learner.learning_rate=5e-4",
+    ]
     assert main(teach) == 2 and "no corrected calls" in capsys.readouterr().err
-    ann = sign_in("ann")
+    ann = open_page("ann")
     with script(parts, call("count_rings")):
         say(ann, "three low rings of the tower")
     ann.get_by_role("button", name="correct it").click()
@@ -151,12 +137,16 @@ def test_a_corrected_call_is_an_example_of_the_next_run(sign_in, parts, browser,
     ann.get_by_role("button", name="Save").click()
     expect(ann.locator(".thanks dd")).to_have_text(["tower", "3", "low"])
 
-    assert main(teach) == 0
+    assert main(teach) == 0 and "a program worded" not in capsys.readouterr().out
     taught = parts_of(tmp_path / "taught")
     (dialogue,) = build_row_skill(taught.run.recipe, taught.run.recipe.tasks.rows[0]).load_examples()
     assert dialogue.messages[0].text == "three low rings of the tower"
     assert dialogue.messages[1].calls == call("ring", bell="tower", times=3, tone="low").calls
     with serve(taught) as url:
+        bob = open_page("bob")
+        bob.goto(f"{url}/chat")
+        say(bob, "three low rings of the tower")
+        expect(bob.locator(".call dd")).to_have_text(["tower", "3", "low"])
         ann.goto(ann.url.replace(ann.url.partition("/chat")[0], url))
         ann.get_by_role("button", name="withdraw it").click()
         expect(ann.locator(".thanks")).to_have_count(0)

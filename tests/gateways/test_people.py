@@ -5,7 +5,7 @@ import shutil
 from contextlib import closing
 
 import pytest
-from answered import answered
+from answered import answered, list_feedback
 from fastapi.testclient import TestClient
 
 from symphony_fl.cli.main import main
@@ -27,14 +27,6 @@ def create_token(run, capsys):
         return capsys.readouterr().out.strip()
 
     return create
-
-
-def list_feedback(parts, giver):
-    contents = []
-    for agent in parts.run.agents:
-        with closing(FeedbackStore(agent.home / FILE)) as store:
-            contents += [record.content for record in store if record.provenance.giver == giver]
-    return contents
 
 
 def test_a_name_has_one_identity_and_each_guest_another(parts, create_token):

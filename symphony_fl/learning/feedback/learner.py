@@ -184,13 +184,12 @@ class TaughtLearner:
         if isinstance(algorithm, PrivateDPO):
             num_records = sum(store.count(kind, held_out=False) for kind in algorithm.kinds)
         rng = np.random.default_rng(sequence)
+        uses_all = plan.all_demonstrations and algorithm.kinds == (Demonstration.kind,)
         records = (
-            store.draw(algorithm.kinds, num_records, rng)
+            store.draw(algorithm.kinds, num_records, rng, held_out=None if uses_all else False)
             if self.labels is None
             else self.labels.draw_records(store, num_records, rng)
         )
-        if plan.all_demonstrations and algorithm.kinds == (Demonstration.kind,):
-            records += store.draw(algorithm.kinds, num_records, rng, held_out=True)
         drawn = [extract_content(record, self.skills) for record in records]
         if not drawn:
             return 0

@@ -19,6 +19,7 @@ from __future__ import annotations
 import json
 import sqlite3
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import product
 from pathlib import Path
 
 import numpy as np
@@ -148,21 +149,22 @@ class FeedbackStore:
         return removed
 
     def draw(
-        self, kinds: Sequence[str], count: int, rng: np.random.Generator, *, held_out: bool = False
+        self, kinds: Sequence[str], count: int, rng: np.random.Generator, *, held_out: bool | None = False
     ) -> list[Record]:
         """Sample up to ``count`` distinct records in random order, in proportion to each kind's size.
 
-        With ``held_out``, sample only the held-out records instead of the training ones.
+        With ``held_out``, sample only the held-out records instead of the training ones; with None, both.
         """
-        sizes = [self.count(kind, held_out=held_out) for kind in kinds]
+        groups = list(product(kinds, (False, True) if held_out is None else (held_out,)))
+        sizes = [self.count(kind, held_out=flag) for kind, flag in groups]
         total = sum(sizes)
         if not total:
             return []
         counts = rng.multivariate_hypergeometric(sizes, min(count, total))
         records = [
             record
-            for kind, part in zip(kinds, counts.tolist(), strict=True)
-            for record in self._read_from_digest(kind, held_out, rng.bytes(DIGEST_BYTES), part)
+            for (kind, flag), part in zip(groups, counts.tolist(), strict=True)
+            for record in self._read_from_digest(kind, flag, rng.bytes(DIGEST_BYTES), part)
         ]
         return [records[index] for index in rng.permutation(len(records))]
 

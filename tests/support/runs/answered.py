@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import time
+from contextlib import closing
 
 from symphony_fl.gateways.context import Parts
 from symphony_fl.gateways.store import COMPLETED, Entry
 from symphony_fl.gateways.views import AnswerView, BidView, StepView
+from symphony_fl.learning.feedback.store import FILE, FeedbackStore
 from symphony_fl.requests.request import Request
 
 
@@ -28,3 +30,12 @@ def answered(parts: Parts, number: int, texts: tuple[str, str], author: str = ""
     parts.store.add(entry)
     parts.store.show(entry, [answer.id for answer in answers])
     return entry
+
+
+def list_feedback(parts, giver):
+    """Return what all agents have stored of one author's feedback."""
+    contents = []
+    for agent in parts.run.agents:
+        with closing(FeedbackStore(agent.home / FILE)) as store:
+            contents += [record.content for record in store if record.provenance.giver == giver]
+    return contents

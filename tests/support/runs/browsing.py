@@ -17,6 +17,13 @@ PATIENCE = 120_000  # milliseconds, on busy machines
 needs_browser = pytest.mark.skipif(CHROMIUM is None, reason="no Chromium here")
 
 
+def ask(page, text, state="completed"):
+    """Send a request from the first page, and wait for its state."""
+    page.fill("#text", text)
+    page.click("form.card button")
+    page.locator("article", has_text=text).locator(f".{state}").wait_for()
+
+
 @contextmanager
 def serve(parts, *tls):
     """Yield the address of a gateway on a real port, with TLS if a certificate and its key are given."""
