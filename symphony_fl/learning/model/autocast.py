@@ -11,18 +11,23 @@ keeps megabytes for each shape that it has seen, so inputs are padded to a few s
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 import torch
 from torch.nn.functional import linear, pad, scaled_dot_product_attention
 from torch.utils.weak import WeakIdKeyDictionary
 
+from symphony_fl.learning.model.hardware import has_amx
+
 TILE_ROWS = 16  # that AMX multiplies at once
 BLOCK_ROWS = 512
 QUERY_STEP = 64
 KEY_STEP = 128
 MIN_QUERIES = 192  # with fewer, float32 attends as fast
+EAGER_QUERIES = 128  # whose scores stay in the CPU's cache
 
+_HAS_AMX = has_amx()
 _copies: Any = WeakIdKeyDictionary()  # type: ignore[no-untyped-call]
 
 
@@ -46,14 +51,37 @@ def attend(
         return scaled_dot_product_attention(queries, keys, values, bias, enable_gqa=True)
     extra_queries = -count % QUERY_STEP
     extra_keys = -keys.shape[2] % KEY_STEP
-    mixed = scaled_dot_product_attention(
+    # Without AMX, the fused kernel gains nothing from bfloat16.
+    compute = partial(scaled_dot_product_attention, enable_gqa=True) if _HAS_AMX else _attend_eagerly
+    mixed = compute(
         pad(queries.bfloat16(), (0, 0, 0, extra_queries)),
         pad(keys.bfloat16(), (0, 0, 0, extra_keys)),
         pad(values.bfloat16(), (0, 0, 0, extra_keys)),
         pad(bias, (0, extra_keys, 0, extra_queries), value=torch.finfo(bias.dtype).min),
-        enable_gqa=True,
     )
     return mixed[:, :, :count].float()
+
+
+def _attend_eagerly(
+    queries: torch.Tensor, keys: torch.Tensor, values: torch.Tensor, bias: torch.Tensor
+) -> torch.Tensor:
+    """Return `attend` by plain products. Each block of queries reads only the chunks of keys that it sees."""
+    lowest = torch.finfo(torch.bfloat16).min / 2
+    blocks = []
+    for own, own_bias in zip(queries.split(EAGER_QUERIES, 2), bias.split(EAGER_QUERIES, 2), strict=True):
+        is_seen = own_bias.amax(dim=(0, 1, 2)).view(-1, KEY_STEP).amax(dim=1) > lowest
+        is_seen[0] = True  # padding sees nothing
+        seen = is_seen.repeat_interleave(KEY_STEP).nonzero().squeeze(1)
+        blocks.append(_BlockAttention.apply(own, keys, values, own_bias, seen))  # type: ignore[no-untyped-call]
+    return torch.cat(blocks, dim=2)
+
+
+def _weigh_keys(grouped: torch.Tensor, keys: torch.Tensor, bias: torch.Tensor) -> torch.Tensor:
+    """Return the attention weights [B, K, H / K n, L] of scaled queries [B, K, H / K n, D]."""
+    scores = grouped @ keys.mT
+    finite = bias.clamp(min=torch.finfo(torch.bfloat16).min / 2).bfloat16()
+    scores.unflatten(2, (-1, bias.shape[2])).add_(finite.unsqueeze(1))
+    return scores.softmax(dim=-1)
 
 
 def _apply_copy(x: torch.Tensor, copy: torch.Tensor) -> torch.Tensor:
@@ -88,6 +116,41 @@ def _load_copy(weights: Sequence[torch.Tensor], *, transposed: bool) -> torch.Te
             copy = torch.ops.mkldnn._reorder_linear_weight(copy, None)  # noqa: SLF001
         copies[transposed] = copy
     return copies[transposed]
+
+
+class _BlockAttention(torch.autograd.Function):
+    """The attention of some queries over the keys at the indices `seen`. The backward pass recomputes its weights."""
+
+    @staticmethod
+    def forward(
+        ctx: Any,
+        queries: torch.Tensor,
+        keys: torch.Tensor,
+        values: torch.Tensor,
+        bias: torch.Tensor,
+        seen: torch.Tensor,
+    ) -> torch.Tensor:
+        size = queries.shape[3]
+        grouped = (queries * size**-0.5).reshape(*keys.shape[:2], -1, size)
+        ctx.save_for_backward(grouped, keys, values, bias, seen)
+        weights = _weigh_keys(grouped, keys.index_select(2, seen), bias.index_select(3, seen))
+        return (weights @ values.index_select(2, seen)).view(queries.shape)
+
+    @staticmethod
+    def backward(ctx: Any, dy: torch.Tensor) -> tuple[torch.Tensor | None, ...]:  # type: ignore[override]
+        grouped, keys, values, bias, seen = ctx.saved_tensors
+        own_keys = keys.index_select(2, seen)
+        weights = _weigh_keys(grouped, own_keys, bias.index_select(3, seen))
+        d_mixed = dy.reshape(grouped.shape)
+        d_weights = d_mixed @ values.index_select(2, seen).mT
+        d_scores = torch.ops.aten._softmax_backward_data(d_weights, weights, -1, weights.dtype)  # noqa: SLF001
+        return (
+            (d_scores @ own_keys).view(dy.shape) * dy.shape[3] ** -0.5,
+            torch.zeros_like(keys).index_copy_(2, seen, (grouped.mT @ d_scores).mT),
+            torch.zeros_like(values).index_copy_(2, seen, (d_mixed.mT @ weights).mT),
+            None,
+            None,
+        )
 
 
 class _Product(torch.autograd.Function):

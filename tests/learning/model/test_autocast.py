@@ -4,6 +4,7 @@ import pytest
 import torch
 from random_policies import compute_gradient, compute_reference_logprobs, create_policy, measure_error
 
+from symphony_fl.learning.model import autocast
 from symphony_fl.learning.model.autocast import attend, multiply
 from symphony_fl.learning.rl.sampling import generate
 from symphony_fl.learning.rl.shared_prompts import completion_logprobs
@@ -37,13 +38,16 @@ def test_small_integers_are_multiplied_exactly_and_follow_the_weights(rows):
         weights[1].neg_()
 
 
-def test_padding_does_not_change_attention():
+@pytest.mark.parametrize("has_amx", [False, True])
+def test_padding_does_not_change_attention(monkeypatch, has_amx):
+    monkeypatch.setattr(autocast, "_HAS_AMX", has_amx)
     generator = torch.Generator().manual_seed(0)
     inputs = [
         torch.randn(2, heads, tokens, 16, generator=generator, requires_grad=True)
         for heads, tokens in ((4, 200), (2, 210), (2, 210))
     ]
     bias = torch.full((2, 1, 200, 210), torch.finfo(torch.float32).min).triu(11)
+    bias[:, :, 128:, :128] = torch.finfo(torch.float32).min  # as another branch of a tree
     actual = attend(*inputs, bias)
     expected = torch.nn.functional.scaled_dot_product_attention(*inputs, bias, enable_gqa=True)
     assert 0 < measure_error(actual.detach(), expected.detach()) < 0.01
