@@ -26,6 +26,7 @@ from symphony_fl.tools.retrieval import load_encoder, weigh_tools
 
 logger = logging.getLogger(__name__)
 
+MIN_PRIOR = 0.03  # lets a sure model overrule the retrieval, which cannot know that a search must come first
 CANDIDATES = 3  # of a large catalogue, each of which costs a reading of the conversation
 MIN_SHARE = 0.1  # of the likeliest tool's probability, from which another is a candidate
 CALL_WEIGHT = 0.5  # of the model's log-odds of calling a candidate, beside the retrieval's log-probability
@@ -53,7 +54,7 @@ class Openings:
         rests = self.list_rests(ids)
         if not rests or not all(rest for _, rest in rests):
             return int(logprobs_V.argmax())
-        masses: dict[int, float] = defaultdict(lambda: 1e-9)
+        masses: dict[int, float] = defaultdict(lambda: MIN_PRIOR)
         for name, token in dict.fromkeys((name, rest[0]) for name, rest in rests):
             masses[token] += self.priors[name]
         return max(masses, key=lambda token: float(logprobs_V[token]) + math.log(masses[token]))

@@ -163,7 +163,10 @@ class Planner:
             and "default" not in schemas.get(name, {})
             and not is_nullable(tool["parameters"]["properties"].get(name))
         ]
-        if chain.references or not required or rng.random() >= self._incomplete:
+        has_provider = any(
+            user == tool["name"] for user, _ in self._survey.links
+        )  # nobody is asked for an id
+        if has_provider or not required or rng.random() >= self._incomplete:
             return Plan([Cue(tool, self._list_chain_facts(chain))], chain)
         later = [name for name in required if rng.random() < _P_LATER] or [rng.choice(required)]
         rng.shuffle(later)
