@@ -127,7 +127,7 @@ def test_a_tool_that_may_write_gets_the_id_that_its_parameter_names(tmp_path):
 def test_a_chain_hides_its_id_and_sometimes_recovers_from_a_failed_search(trials, survey):
     plans = draw_plans(trials, survey, "lend", {("find_book", "title"): ["Ulysses"]})
     chains = [plan for plan in plans if plan.chain.references]
-    assert len(chains) > 70
+    assert len(chains) > 70 and not any(plan.known for plan in plans), "nobody is asked for the id"
     for plan in chains:
         assert plan.chain.results == [f"id {plan.chain.calls[1]['arguments']['book_id']}", "Lent"]
         assert [one.name for one in plan.cues[0].facts] == ["title", "days"]
