@@ -16,33 +16,37 @@ theme:
       toggle: {icon: material/weather-sunny, name: Light}
 nav:
   - Home: index.md
-  - Tutorial: tutorial.md
-  - Guides:
-      - Quickstart: quickstart.md
-      - Train on your data: train.md
-      - Train on a database: databases.md
-      - Train on documents: documents.md
+  - Start:
+      - Tutorial: tutorial.md
       - Teach a model your tools: tools.md
-      - Train with tools: environments.md
-      - MCP servers: mcp.md
-      - Several models: cohorts.md
-      - Privacy: privacy.md
-      - Self-play: self-play.md
+      - Train on your data: train.md
       - Use a trained model: use.md
-      - Models and exports: models.md
-      - Your own Flower app: flower-app.md
-      - Use in your Flower app: flower.md
+      - Train with friends: autonomous.md
+  - Training:
+      - MCP servers: mcp.md
+      - Tools with tasks: environments.md
+      - Databases: databases.md
+      - Documents: documents.md
+      - Self-play: self-play.md
+      - Privacy: privacy.md
+  - Serving:
+      - Exports: models.md
+      - Gateway: requests.md
+      - Console: tour.md
+  - Flower and devices:
+      - Simulations: quickstart.md
+      - Your data in flwr run: flower-app.md
+      - Gossip in your Flower app: flower.md
       - Flower apps without a server: peers.md
-      - Run on devices: devices.md
-      - Run without the server: autonomous.md
-      - Scale to many agents: scaling.md
+      - Devices with a server: devices.md
+      - Many agents: scaling.md
       - Compare recipes in MLflow: tracking.md
-      - Serve requests: requests.md
-      - Route requests: routing.md
-      - Console tour: tour.md
-      - Train on feedback: feedback.md
-      - Upgrading: upgrading.md
-      - Troubleshooting: troubleshooting.md
+  - More from the paper:
+      - Routing: routing.md
+      - Bids and ledgers: society.md
+      - Feedback algorithms: feedback.md
+      - Several models: cohorts.md
+      - Results on the toy model: results.md
   - Reference:
       - Concepts: concepts.md
       - Data: data.md
@@ -51,11 +55,11 @@ nav:
       - Recipes: recipes.md
       - Options: options.md
       - Defaults: defaults.md
-      - Bids and ledgers: society.md
       - Security: security.md
-  - Scorecard: scorecard.md
-  - Methods: methods.md
-  - Results: results.md
+      - Upgrading: upgrading.md
+      - Troubleshooting: troubleshooting.md
+      - Scorecard: scorecard.md
+      - Methods: methods.md
   - Develop:
       - Architecture: architecture.md
       - Extending: extending.md
