@@ -1,10 +1,11 @@
-"""Measure self-play on five published MCP servers, with throw-away data.
+"""Measure self-play on seven published MCP servers, with throw-away data.
 
     python -m scripts.measure.servers prepare FOLDER
     python -m scripts.measure.servers calls FOLDER/git.json ... [--model MODEL]
     python -m scripts.measure.servers score FOLDER/time.json PREDICTIONS.jsonl ...
 
-`prepare` writes the data, and a config for each of the commands `mcp-server-NAME`, which must be installed.
+`prepare` writes the data, and a config for each server. Its command must be installed: that in `SETTINGS`, or else
+`mcp-server-NAME`.
 `calls` repeats the calls that training would teach, each on a new server. `score` reads the output of
 `symphony predict` for a server's model-written rows in `server_requests/`, and compares effects.
 """
@@ -19,6 +20,8 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
+
+import pandas
 
 from scripts.measure.dialogues import read_lines
 from symphony_fl.build.components import build_row_skill
@@ -54,6 +57,15 @@ SETTINGS: dict[str, dict[str, object]] = {
     "sqlite": {"args": ["--db-path", "${EPISODE_DIR}/shop.db"]},
     "memory": {"env": {"MEMORY_FILE_PATH": "${EPISODE_DIR}/memory.jsonl"}},
     "filesystem": {"args": ["${EPISODE_DIR}"]},
+    "calendar": {"command": "time-mcp"},
+    "excel": {
+        "command": "excel-mcp-server",
+        "args": ["stdio", "--allow-dir", "${EPISODE_DIR}"],
+        "tools": (
+            "list_workbooks describe_workbook create_sheet rename_sheet copy_sheet delete_sheet read_range "
+            "find_cells set_note"
+        ).split(),
+    },
 }
 STATE: dict[str, list[Call]] = {  # the calls that show a server's data
     "sqlite": [
@@ -64,6 +76,7 @@ STATE: dict[str, list[Call]] = {  # the calls that show a server's data
         )
     ],
     "memory": [{"name": "read_graph", "arguments": {}}],
+    "excel": [{"name": "describe_workbook", "arguments": {"path": "shop.xlsx"}}],
 }
 
 
@@ -72,7 +85,7 @@ def prepare(folder: Path) -> None:
     for name, settings in SETTINGS.items():
         (folder / name).mkdir(parents=True)
         server = {"command": f"mcp-server-{name}", "disposable": True, **settings}
-        if name != "time":
+        if name not in ("time", "calendar"):
             server |= {"files": name, "cwd": "${EPISODE_DIR}", "fresh": True}
         (folder / f"{name}.json").write_text(json.dumps({"mcpServers": {name: server}}, indent=2))
     for name in ("git", "filesystem"):
@@ -85,6 +98,11 @@ def prepare(folder: Path) -> None:
     (folder / "git" / "menu.txt").write_text("rye\nbaguette\nspelt\n")
     with closing(sqlite3.connect(folder / "sqlite" / "shop.db")) as database:
         database.executescript(SHOP)
+        with pandas.ExcelWriter(folder / "excel" / "shop.xlsx") as workbook:
+            for table in ("Loaves", "Customers", "Orders"):
+                pandas.read_sql(f"SELECT * FROM {table}", database).to_excel(
+                    workbook, sheet_name=table, index=False
+                )
     graph: list[dict[str, object]] = [
         {"type": "entity", "name": name, "entityType": kind, "observations": [fact]}
         for name, kind, fact in ENTITIES
@@ -134,7 +152,11 @@ def observe_effect(config: Path, calls: Sequence[Call]) -> object:
     match calls:
         case [{"name": "get_current_time"}]:
             return re.findall(r'[+-]\d\d:\d\d"', results[0])
-        case [{"name": "convert_time"}]:
+        case [{"name": "current_time", "arguments": arguments}]:  # its result changes by the second
+            return arguments.get("timezone", "")
+        case [{"name": "set_note", "arguments": arguments}] if not has_failed(results[0]):
+            return [str(arguments[name]).casefold() for name in ("sheet", "cell", "text")]
+        case [{"name": "convert_time"}] if config.stem == "time":
             return re.findall(r'"datetime": "(.+)"', results[0])
         case [{"name": "append_insight", "arguments": arguments}]:  # no tool shows the memo
             return str(arguments).casefold().replace(".", "")
