@@ -19,6 +19,7 @@ from symphony_fl.api import run as start_run
 from symphony_fl.build.components import held_out_tasks
 from symphony_fl.gateways.app import parts_of
 from symphony_fl.gateways.context import Parts
+from symphony_fl.gateways.judging import find_answer
 from symphony_fl.gateways.store import Opinion
 from symphony_fl.gateways.views import view_of
 from symphony_fl.learning.skills import Task, get_skill
@@ -69,7 +70,7 @@ def _run_seed(seed: int, folder: Path) -> dict[str, dict[str, float]]:
     )
     parts = parts_of(first.folder)
     asyncio.run(_send_requests(parts, seed))
-    accuracies = {"before": _measure_accuracy(first)}
+    accuracies = {"before": _measure_accuracy(first, parts)}
     for name, overrides in (
         ("taught", teaching_of(first.folder)),
         ("discarded", [f"adapter.start={first.folder}"]),
@@ -83,7 +84,7 @@ def _run_seed(seed: int, folder: Path) -> dict[str, dict[str, float]]:
             folder=run_folder,
             progress=None,
         )
-        accuracies[name] = _measure_accuracy(continued)
+        accuracies[name] = _measure_accuracy(continued, parts)
     return accuracies
 
 
@@ -116,11 +117,23 @@ def _phrase_request(task: Task) -> str:
     return WORDS[task.skill].format(*re.findall(r"\w+", question_of(task)))
 
 
-def _measure_accuracy(result: Result) -> dict[str, float]:
-    """Return the agents' mean held-out accuracy on the requested skills, and on the others."""
+async def _repeat_corrected(parts: Parts, corrected: Parts) -> float:
+    """Return the share of the corrections in the gateway `corrected` that another gateway now gives as its answer."""
+    corrections = corrected.store.list_corrections(corrected.access.did, REQUESTS)
+    return fmean(
+        [
+            await parts.desk.repeat(entry, find_answer(entry, answer)[0]) == right
+            for entry, answer, right in corrections
+        ]
+    )
+
+
+def _measure_accuracy(result: Result, corrected: Parts) -> dict[str, float]:
+    """Return a run's accuracy on the corrected requests, and on held-out tasks of their skills and of the others."""
     agents = [agent.skills for agent in FinishedRun(result.folder).agents]
     scores = [pair for skills in agents for pair in skills.items()]
     return {
+        "corrected requests": asyncio.run(_repeat_corrected(parts_of(result.folder), corrected)),
         "requested skills": fmean(score for skill, score in scores if skill in WORDS),
         "other skills": fmean(score for skill, score in scores if skill not in WORDS),
     }
