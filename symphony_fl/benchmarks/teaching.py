@@ -38,7 +38,6 @@ WORDS = {
 REQUESTS = 200
 SEEDS = (0, 1, 2)
 FIRST = ("rounds=4", "tasks.evaluate_every=4")
-AFTERWARDS = ("rounds=3", "learner.steps=2", "tasks.evaluate_every=3")
 
 
 def run(seeds: tuple[int, ...] = SEEDS) -> dict[str, object]:
@@ -78,7 +77,7 @@ def _run_seed(seed: int, folder: Path) -> dict[str, dict[str, float]]:
         run_folder = folder / name
         continued = start_run(
             "given_tasks",
-            [*AFTERWARDS, *overrides],
+            overrides,
             seed=seed,
             in_process=True,
             folder=run_folder,
