@@ -1,4 +1,4 @@
-"""Compare the gateway with `symphony eval`, and measure the effect of 200 corrections, on SNIPS (Coucke et al., 2018).
+"""Measure the effect of 200 corrections, on SNIPS (Coucke et al., 2018).
 
     python -m scripts.measure.corrections snips.csv snips_test.csv FOLDER
 
@@ -24,7 +24,6 @@ from symphony_fl.gateways.app import create_app, parts_of
 from symphony_fl.learning.skills import get_skill
 from symphony_fl.learning.skills.base import Task
 from symphony_fl.metrics.history import History
-from symphony_fl.serving.evaluation import evaluate_adapter
 from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.serving.teaching import teaching_of
 
@@ -46,9 +45,8 @@ def write_rows(path: Path, rows: Rows) -> Path:
     return path
 
 
-def use_gateway(folder: Path, test: Rows, pool: Rows) -> None:
+def correct_answers(folder: Path, pool: Rows) -> None:
     run = FinishedRun(folder)
-    evaluated = evaluate_adapter(run.policy(run.agents[0]), run.recipe)
     parts, skill = parts_of(folder), get_skill(run.skills[0])
     headers = {"Authorization": f"Bearer {parts.access.issue(parts.access.did, ('requester',))}"}
     with TestClient(create_app(parts, "http://testserver"), headers=headers) as client:
@@ -64,10 +62,6 @@ def use_gateway(folder: Path, test: Rows, pool: Rows) -> None:
             )
 
         with ThreadPoolExecutor(CLIENTS) as threads:
-            served = list(threads.map(ask, test))
-            same = sum(one[1] == row.completion for one, row in zip(served, evaluated, strict=True))
-            accuracy = np.mean([one[2] for one in served]), np.mean([row.score for row in evaluated])
-            print(f"gateway {accuracy[0]:.3f}, eval {accuracy[1]:.3f}; {same} equal completions", flush=True)
             rows, corrected, asked = iter(pool), 0, 0
             while corrected < CORRECTIONS and (
                 batch := list(islice(rows, min(CLIENTS, CORRECTIONS - corrected)))
@@ -102,7 +96,7 @@ def main() -> None:
     first = folder / "first"
     settings = ["selfplay=none", "limits.threads=1", "tasks.validation=0", "tasks.order=random"]
     sf.train(files[0], MODEL, settings, test=files[1], agents=2, rounds=2, in_process=True, folder=first)
-    use_gateway(first, test, pool[FIRST_ROWS:])
+    correct_answers(first, pool[FIRST_ROWS:])
     for name, overrides in (("taught", teaching_of(first)), ("control", [f"adapter.start={first}"])):
         sf.run(str(first / "recipe.json"), [*CONTINUATION, *overrides], in_process=True, folder=folder / name)
     before, taught, control = (read_solved(folder / name) for name in ("first", "taught", "control"))
