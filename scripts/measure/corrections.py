@@ -3,9 +3,9 @@
     python -m scripts.measure.corrections snips.csv snips_test.csv FOLDER
 
 `scripts/convert_snips.py` writes both files. Two agents first train briefly on 56 rows. Other training rows then go to
-agent 0 through the chat endpoint, and each wrong answer is corrected with the dataset's label. `teach` gives both agents the corrections.
-The control continues
-the same run for the same rounds without this feedback.
+agent 0 through the chat endpoint, and each wrong answer is corrected with the dataset's label.
+`teach` gives both agents the corrections. The control continues the same run
+for the same rounds without this feedback.
 """
 
 import argparse
