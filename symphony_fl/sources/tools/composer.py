@@ -96,9 +96,8 @@ class Composer:
             messages += self._list_calls(chain)
             if plan.is_real and self.rng.random() < _P_RESULT:
                 messages.append(Message("assistant", ""))
-        dialogue = Dialogue(
-            self._choose_date(is_needed=plan.needs_date), messages, pending, unlearned=questions
-        )
+        today = self._choose_date(is_needed=plan.needs_date)
+        dialogue = Dialogue(today, messages, pending, unlearned=questions, is_choice=plan.is_choice)
         return Composition(tool, dialogue, chain.references, is_plain=not wordings)
 
     def decline(self, request: str) -> Composition:

@@ -13,7 +13,13 @@ from symphony_fl.sources.tools.cues import Cue, Fact
 from symphony_fl.sources.tools.moments import Moments
 from symphony_fl.sources.tools.survey import Survey
 from symphony_fl.sources.tools.trials import Trials
-from symphony_fl.sources.tools.values import build_text, list_properties, list_scalars, select_texts
+from symphony_fl.sources.tools.values import (
+    build_text,
+    draw_value,
+    list_properties,
+    list_scalars,
+    select_texts,
+)
 from symphony_fl.tools.schemas import Schema, is_nullable
 
 ATTEMPTS = 8  # at a successful call
@@ -38,6 +44,7 @@ class Plan:
     free_texts : the values that the model has written, whose case does not matter.
     is_real : whether the last call was executed.
     needs_date : whether a date is stated in other words than its own.
+    is_choice : whether only the choice of the tool is right, since its call has not succeeded.
     """
 
     cues: Sequence[Cue]
@@ -47,6 +54,7 @@ class Plan:
     free_texts: Container[str] = ()
     is_real: bool = False
     needs_date: bool = False
+    is_choice: bool = False
 
 
 class Planner:
@@ -103,6 +111,19 @@ class Planner:
             is_real=self._trials.can_run(tool),
             needs_date=self._moments.needs_date,
         )
+
+    def draw_choice(self, tool: str) -> Plan:
+        """Return a plan that teaches only the choice of a tool. A model stops calling one that no dialogue needs."""
+        self._moments.restart()
+
+        def draw_text(name: str, schema: Schema) -> str | None:
+            written = select_texts(self._written.get((tool, name), ()), schema)
+            return self._rng.choice(written) if written else self._draw_text(tool, name, schema)
+
+        signature = self._signatures[tool]
+        arguments = draw_value(self._rng, tool, signature["parameters"], draw_text)
+        chain = Chain([{"name": tool, "arguments": arguments}], [""])
+        return Plan([Cue(signature, self._list_chain_facts(chain))], chain, is_choice=True)
 
     def list_texts(self, tool: str) -> list[str]:
         """Return all known values of a tool's free texts."""

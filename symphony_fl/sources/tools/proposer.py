@@ -96,7 +96,7 @@ class DialogueProposer:
             offered = [tools[name] for name in offer]
             built = [skill.build_task(one, offered, rng) for one in chosen[: self.count]]
             tasks.append(list(islice(cycle(rng.sample(built, len(built))), self.count)))
-        if not tasks:
+        if not tasks or not (any(given) or any(not plan.is_choice for plan in chain(*plans))):
             raise ToolkitError(f"--tools: no sampled call succeeded in round {round}; {ADVICE}")
         for cue, wording, fault in composer.attempts:
             answer = format_call(
@@ -139,13 +139,15 @@ class DialogueProposer:
         offset = composer.rng.random()
         shares = Counter(offer[bisect(ends, (place + offset) / count * ends[-1])] for place in range(count))
         plans = [(name, composer.planner.draw(name, offer)) for name in shares.elements()]
-        for name in sorted(
-            {name for name, plan in plans if not plan} - {name for name, plan in plans if plan}
-        ):
+        failed = {name for name, plan in plans if not plan} - {name for name, plan in plans if plan}
+        for name in sorted(failed):
             logger.warning(
-                "round %d: no sampled call of %s succeeded, so none is taught; %s", round, name, ADVICE
+                "round %d: no sampled call of %s succeeded, so only its choice is taught; %s",
+                round,
+                name,
+                ADVICE,
             )
-        return [plan for _, plan in plans if plan]
+        return [plan or composer.planner.draw_choice(name) for name, plan in plans if plan or name in failed]
 
 
 class DialogueLearner(grpo.GRPO):

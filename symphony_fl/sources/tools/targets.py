@@ -54,7 +54,9 @@ def _encode_turns(
     for index, message in enumerate(messages[first:], start=first):
         is_learned = bool(message.text or message.calls) and index not in dialogue.unlearned
         if message.role == "assistant" and is_learned:
-            yield _weigh_turn(tool_format, prompt, message, weights)
+            target = _weigh_turn(tool_format, prompt, message, weights)
+            end = len(tool_format.start_call(message.calls[0]["name"])) if dialogue.is_choice else None
+            yield target._replace(ids=target.ids[:end], weights=target.weights[:end])
         if call := dialogue.pending.get(index):
             decision = 0.0 if is_learned else -ASKING_SHARE * weights.decision
             yield _weigh_turn(

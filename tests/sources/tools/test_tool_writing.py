@@ -150,6 +150,14 @@ def test_an_unlearned_question_teaches_the_known_values_and_not_to_call(policy):
     assert declined.margin == MARGIN
 
 
+def test_a_choice_teaches_the_name_without_arguments(policy):
+    call = {"name": "set_door", "arguments": {"hours": 3}}
+    dialogue = Dialogue(None, [Message("user", "3 hours"), Message("assistant", "", [call])], is_choice=True)
+    (target,) = encode_targets(policy.base, TaskForm(chat=True), [DOOR], dialogue)
+    assert policy.base.tokenizer.batch_decode([target.ids])[0].rstrip("(") == "set_door"
+    assert len(target.weights) == len(target.ids) and min(target.weights) > 0
+
+
 def test_the_loss_weighs_targets_and_avoided_tokens(policy):
     targets = [Target([5, 6], [7, 8], [2.0, 1.0]), Target([5, 9, 6], [7], [-3.0], 4.0)]
     chances = []

@@ -25,6 +25,7 @@ class Dialogue:
     pending : the incomplete call behind each question, by its message's index.
     words : the user's words for the values that are not stated literally, by each value's text.
     unlearned : the indices of the assistant's messages whose content is not a target.
+    is_choice : whether only the name in its call is a target.
     """
 
     today: date | None
@@ -32,6 +33,7 @@ class Dialogue:
     pending: dict[int, Call] = field(default_factory=dict)
     words: dict[str, str] = field(default_factory=dict)
     unlearned: Container[int] = ()
+    is_choice: bool = False
 
 
 @dataclass(frozen=True)
