@@ -116,6 +116,18 @@ def test_a_first_round_covers_the_tools_evenly(model, tmp_path):
     assert len(counts) == 8 and 4 <= min(counts.values()) <= max(counts.values()) <= 6
 
 
+def test_only_the_choice_of_a_failing_tool_is_taught(model, tmp_path, caplog):
+    code = 'DISPOSABLE = True\ndef ring():\n    "Ring."\ndef query(sql: str):\n    "Ask."\n    raise KeyError(sql)'
+    (tmp_path / "own.py").write_text(code)
+    (test := tmp_path / "test.csv").write_text("request,tool\nChime!,ring\n")
+    recipe = plan_episodes(
+        model, [], "tasks.rows.writer=", "learner.steps=1", tools=[str(tmp_path / "own.py")], test=str(test)
+    )
+    examples = [task.example for task in propose(recipe, tmp_path)[0] if task.example.tool]
+    assert {(one.tool, one.dialogue.is_choice) for one in examples} == {("ring", False), ("query", True)}
+    assert "no sampled call of query succeeded" in caplog.text
+
+
 def test_the_shared_reward_moves_dialogues_to_a_weak_tool(model, tmp_path):
     options = "tasks.rows.partition=none", "tasks.rows.writer=", *SMALL[:3]
     recipe = plan_episodes(model, [], *options, agents=2, tools=[LIBRARY])
