@@ -68,7 +68,8 @@ def _attend_eagerly(
     """Return `attend` by plain products. Each block of queries reads only the chunks of keys that it sees."""
     lowest = torch.finfo(torch.bfloat16).min / 2
     blocks = []
-    for own, own_bias in zip(queries.split(EAGER_QUERIES, 2), bias.split(EAGER_QUERIES, 2), strict=True):
+    parts = (torch.split(one, EAGER_QUERIES, dim=2) for one in (queries, bias))
+    for own, own_bias in zip(*parts, strict=True):
         is_seen = own_bias.amax(dim=(0, 1, 2)).view(-1, KEY_STEP).amax(dim=1) > lowest
         is_seen[0] = True  # padding sees nothing
         seen = is_seen.repeat_interleave(KEY_STEP).nonzero().squeeze(1)
@@ -80,7 +81,7 @@ def _weigh_keys(grouped: torch.Tensor, keys: torch.Tensor, bias: torch.Tensor) -
     """Return the attention weights [B, K, H / K n, L] of scaled queries [B, K, H / K n, D]."""
     scores = grouped @ keys.mT
     finite = bias.clamp(min=torch.finfo(torch.bfloat16).min / 2).bfloat16()
-    scores.unflatten(2, (-1, bias.shape[2])).add_(finite.unsqueeze(1))
+    torch.unflatten(scores, 2, (-1, bias.shape[2])).add_(finite.unsqueeze(1))
     return scores.softmax(dim=-1)
 
 
