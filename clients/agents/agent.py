@@ -30,7 +30,7 @@ from clients.home.home import Home
 from clients.home.state_file import KeptMail, State
 from clients.protocol.report import AgentError, Report
 from symphony_fl.build.asynchrony import kept_outboxes
-from symphony_fl.build.feedback import feedback_figures, store_path, with_lessons
+from symphony_fl.build.feedback import feedback_figures, list_corrected_prompts, store_path, with_lessons
 from symphony_fl.build.learners import recipe_learner, recipe_memory, recipe_reward
 from symphony_fl.build.privacy import make_private, measure_spending
 from symphony_fl.build.samplers import name_reward_cells
@@ -220,7 +220,9 @@ class Agent(BaseAgent):
         """
         if is_due_before(self.recipe, round):
             self.policy.set(self.state.adapter)
-            self.metrics |= validate_adapter(self.policy, self.recipe, round - 1, self.home.folder)
+            self.metrics |= validate_adapter(
+                self.policy, self.recipe, round - 1, self.home.folder, list_corrected_prompts(self.recipe)
+            )
         if self.exchange.cohort:
             scale *= self.exchange.cohort.compute_scale(self.exchange.list_members(round))
         if self.recipe.gossips:
@@ -263,7 +265,14 @@ class Agent(BaseAgent):
         With validation rows, the best adapter so far is evaluated. The scores also enter the ledger, if there is one.
         """
         self.policy.set(self.state.adapter)
-        task_metrics, solved = evaluation(self.policy, self.recipe, self.number, round, self.home.folder)
+        task_metrics, solved = evaluation(
+            self.policy,
+            self.recipe,
+            self.number,
+            round,
+            self.home.folder,
+            list_corrected_prompts(self.recipe),
+        )
         evaluated = digest(self.policy.get()).hex() if self.recipe.tasks.validation else self.adapter_digest()
         feedback_metrics = feedback_figures(
             self.recipe, self.policy, self.number, round, self.initial, self.feedback

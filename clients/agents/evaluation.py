@@ -12,7 +12,7 @@ import math
 import shutil
 import time
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from pathlib import Path
 
 import numpy as np
@@ -46,14 +46,15 @@ from symphony_fl.storage.completions import store_completions
 
 
 def evaluation(
-    policy: Policy, recipe: Recipe, number: int, round: int, folder: Path
+    policy: Policy, recipe: Recipe, number: int, round: int, folder: Path, corrected: Container[str] = ()
 ) -> tuple[dict[str, float], str]:
     """Evaluate agent `number`, and export its adapter to its state directory `folder`.
 
     Return the metrics, and a 1 or a 0 for every held-out task. The policy is left with the evaluated adapter. After
-    training, `loss/held_out` is the cross-entropy per token of the rows' answers.
+    training, `loss/held_out` is the cross-entropy per token of the rows' answers. See `validate_adapter` for
+    `corrected`.
     """
-    metrics = validate_adapter(policy, recipe, round, folder)
+    metrics = validate_adapter(policy, recipe, round, folder, corrected)
     is_validated = bool(metrics)
     if round and recipe.tracking.checkpoints:
         _save_checkpoint(policy, folder / "checkpoints", round, recipe.tracking.checkpoints)
@@ -96,7 +97,7 @@ def evaluation(
         return metrics, solved
     score = metrics["accuracy/mean"] if recipe.has_answers else metrics.get("reward/held_out", -math.inf)
     if recipe.is_taught and recipe.has_answers:
-        score = score_uncorrected(recipe, answers)
+        score = score_uncorrected(answers, corrected)
     last = BestAdapter(policy.get(), round, score, hash_tasks(tasks), curve)
     return metrics | _export_better(policy, last, compute_tolerance(recipe, len(tasks)), folder), solved
 

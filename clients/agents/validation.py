@@ -11,13 +11,13 @@ from __future__ import annotations
 
 import math
 import time
+from collections.abc import Container
 from pathlib import Path
 from statistics import fmean
 
 from clients.agents.greedy_answers import Answers, answer_tasks, hash_tasks
 from clients.agents.shared_work import open_shared_folder
 from symphony_fl.build.components import list_validation_tasks
-from symphony_fl.build.feedback import list_corrected_prompts
 from symphony_fl.build.sources import get_source
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.adapters import Policy
@@ -34,8 +34,12 @@ MAX_TAUGHT_TOLERANCE = 0.05
 LOSS_TOLERANCE = 2.0  # over the root of the number of rows: a quarter of the loss on 64 rows
 
 
-def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -> dict[str, float]:
+def validate_adapter(
+    policy: Policy, recipe: Recipe, round: int, folder: Path, corrected: Container[str] = ()
+) -> dict[str, float]:
     """Validate the policy's adapter as that of `round`, store it if it is the best, and return the metrics.
+
+    A run from `teach` chooses the best one without the tasks whose prompts were `corrected`.
 
     validation/{score,reward,loss}   the metric's mean, the mean reward, and the cross-entropy per answer token
     validation/{rows,best_round}     the number of rows, and the round of the best adapter so far
@@ -62,7 +66,7 @@ def validate_adapter(policy: Policy, recipe: Recipe, round: int, folder: Path) -
     is_control = all(task.origin == CONTROL for task in tasks)
     tolerance = max(CONTROL_TOLERANCE * is_control, compute_tolerance(recipe, len(tasks)))
     if recipe.is_taught:
-        criterion = score_uncorrected(recipe, answers)
+        criterion = score_uncorrected(answers, corrected)
     if tolerance and best is not None and best.rows == rows:  # the start's criterion stays the bar
         criterion = min(criterion + tolerance, best.criterion)
     is_whitened = is_supervised and recipe.has_whitened_steps and not recipe.is_taught
@@ -85,9 +89,8 @@ def keeps_last_adapter(recipe: Recipe) -> bool:
     return recipe.feedback.name != "none" and not recipe.is_taught
 
 
-def score_uncorrected(recipe: Recipe, answers: Answers) -> float:
+def score_uncorrected(answers: Answers, corrected: Container[str]) -> float:
     """Return the mean score without the corrected tasks, whose gain would hide a loss on the others."""
-    corrected = list_corrected_prompts(recipe)
     pairs = zip(answers.tasks, answers.scores, strict=True)
     return fmean([score for task, score in pairs if task.prompt not in corrected] or [0.0])
 

@@ -9,7 +9,7 @@ from answering_run import answering_run
 from clients.agents.greedy_answers import answer_tasks
 from clients.agents.validation import score_uncorrected
 from symphony_fl.build.components import held_out_tasks
-from symphony_fl.build.feedback import open_store
+from symphony_fl.build.feedback import list_corrected_prompts, open_store
 from symphony_fl.build.learners import recipe_policy
 from symphony_fl.config.recipe import load_recipe
 from symphony_fl.learning.feedback.contents import Demonstration, Reward
@@ -48,7 +48,7 @@ def test_corrected_tasks_do_not_count_for_keeping_the_start(teach):
     policy = recipe_policy(recipe)
     policy.set(policy.initial(0))
     answers = answer_tasks(policy, recipe, held_out_tasks(recipe), recipe.learner.max_new_tokens)
-    assert 0 < score_uncorrected(recipe, answers) < 1
+    assert 0 < score_uncorrected(answers, list_corrected_prompts(recipe)) < 1
     wrong = [task for task, score in zip(answers.tasks, answers.scores, strict=True) if score < 1]
     recipe = teach(*(Demonstration(task.prompt, task.answer) for task in wrong))
-    assert score_uncorrected(recipe, answers) == 1
+    assert score_uncorrected(answers, list_corrected_prompts(recipe)) == 1
