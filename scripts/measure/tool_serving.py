@@ -1,15 +1,17 @@
 """Serve a run on `examples/data/shop.py` to standard clients, which execute its calls.
 
     python -m scripts.measure.tool_serving clients RUN [--requests 16]
-    python -m scripts.measure.tool_serving exports RUN --converter convert_hf_to_gguf.py [--requests 50]
+    python -m scripts.measure.tool_serving exports RUN --converter convert_hf_to_gguf.py [--requests 50] [--rows FILE]
 
 `clients` counts the requests that the `openai` client and LangChain's agent complete through the gateway; it needs the
-package `langchain`. `exports` compares the gateway's first calls with those of the export under llama.cpp's server and
-Ollama. All servers run in a network namespace with only loopback, which needs root on Linux.
+package `langchain`. `exports` compares the gateway's first calls and prompt lengths with those of the export under
+llama.cpp's server and Ollama. With `--rows`, it sends those rows' `messages` to a run on other tools.
+All servers run in a network namespace with only loopback, which needs root on Linux.
 """
 
 import argparse
 import json
+import random
 import runpy
 import socket
 import subprocess
@@ -20,18 +22,23 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
+from datetime import date
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import openai
 import uvicorn
 from transformers.utils.chat_template_utils import get_json_schema
 
+from scripts.measure.dialogues import read_lines
 from scripts.measure.serving import OLLAMA_ADDRESS, run_command, serve_ollama
 from symphony_fl.gateways.app import create_app, parts_of
 from symphony_fl.gateways.server import configured
+from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.serving.ollama_route import GGUF, GGUF_MODELFILE
+from symphony_fl.serving.tools.owner_tools import OwnerTools
+from symphony_fl.tools.conversation import add_date
 from tests.support.namespaces import loopback_only, require_namespace
 
 FIRST_SEED = 1_000_000  # beyond those of training
@@ -43,6 +50,13 @@ LLAMA_GGUF = "model-f32.gguf"  # conda-forge's llama.cpp has no instructions for
 TOOLS = ("cancel_order", "find_order", "track_order")
 
 Shop = runpy.run_path(str(Path(__file__).parents[2] / "examples/data/shop.py"))["Shop"]
+
+
+class Reply(NamedTuple):
+    """A server's first call, if any, and the number of tokens in its prompt."""
+
+    call: tuple[str, Any] | None
+    prompt_tokens: int
 
 
 def open_shop(index: int) -> tuple[Shop, list[Any]]:
@@ -102,11 +116,28 @@ def score_request(solve: Callable[[Shop, list[Any]], str], index: int) -> bool:
     return bool(reply and shop.get_reward())
 
 
-def read_first_call(client: openai.OpenAI, model: str, index: int) -> tuple[str, Any] | None:
-    shop, messages = open_shop(index)
-    response = client.chat.completions.create(model=model, messages=messages, **build_options(shop))
+def list_requests(options: argparse.Namespace, today: date | None) -> list[dict[str, Any]]:
+    """Return the fields of each request. A row's first message states `today`, as the gateway's prompt does."""
+    count = options.requests or 50
+    if options.rows is None:
+        return [
+            build_options(shop) | {"messages": messages} for shop, messages in map(open_shop, range(count))
+        ]
+    signatures = OwnerTools(FinishedRun(options.run).recipe).list_signatures()
+    tools = [{"type": "function", "function": one} for one in signatures]
+    conversations = [row["messages"] for row in random.Random(0).sample(read_lines(options.rows), count)]
+    for messages in conversations:
+        messages[0]["content"] = add_date(messages[0]["content"], today)
+    return [
+        {"messages": one, "tools": tools, "temperature": 0, "max_tokens": MAX_TOKENS} for one in conversations
+    ]
+
+
+def send_request(client: openai.OpenAI, model: str, request: dict[str, Any]) -> Reply:
+    response = client.chat.completions.create(model=model, **request)
     calls = response.choices[0].message.tool_calls
-    return (calls[0].function.name, json.loads(calls[0].function.arguments)) if calls else None
+    call = (calls[0].function.name, json.loads(calls[0].function.arguments)) if calls else None
+    return Reply(call, response.usage.prompt_tokens)
 
 
 @contextmanager
@@ -157,16 +188,22 @@ def measure_clients(options: argparse.Namespace, scratch: Path) -> None:
             print(f"{name}: completed {solved} of {count} requests", flush=True)
 
 
-def compare_calls(name: str, client: openai.OpenAI, expected: list[tuple[str, Any] | None]) -> None:
-    """Print how many first calls equal the gateway's. A request without a call does not count."""
-    equal = 0
-    for index, ours in enumerate(expected):
-        theirs = read_first_call(client, "trial", index)
-        if ours is not None and ours == theirs:
-            equal += 1
-        else:
-            print(f"  request {index}: gateway {ours}, {name} {theirs}", flush=True)
-    print(f"{name}: {equal} of {len(expected)} first calls equal the gateway's", flush=True)
+def compare_replies(
+    name: str, client: openai.OpenAI, requests: list[dict[str, Any]], expected: list[Reply]
+) -> None:
+    """Print how many prompt lengths and first calls equal the gateway's."""
+    pairs = [(ours, send_request(client, "trial", one)) for ours, one in zip(expected, requests, strict=True)]
+    for index, (ours, theirs) in enumerate(pairs):
+        if ours != theirs:
+            print(f"  request {index}: gateway {ours}, {name} {theirs}")
+    lengths = sum(ours.prompt_tokens == theirs.prompt_tokens for ours, theirs in pairs)
+    calls = [ours.call == theirs.call for ours, theirs in pairs if ours.call]
+    replies = [theirs.call is None for ours, theirs in pairs if not ours.call]
+    print(
+        f"{name}: equal to the gateway's are {lengths} of {len(pairs)} prompt lengths, "
+        f"{sum(calls)} of {len(calls)} first calls, and {sum(replies)} of {len(replies)} decisions not to call",
+        flush=True,
+    )
 
 
 def measure_exports(options: argparse.Namespace, scratch: Path) -> None:
@@ -176,15 +213,15 @@ def measure_exports(options: argparse.Namespace, scratch: Path) -> None:
         command = [sys.executable, options.converter, folder, "--outfile", folder / name, "--outtype", dtype]
         subprocess.run(command, check=True)
     with serve_gateway(options.run, scratch) as client, ThreadPoolExecutor(AT_ONCE) as pool:
-        expected = list(pool.map(partial(read_first_call, client, "symphony"), range(options.requests or 50)))
-    print(f"gateway: {expected}", flush=True)
+        expected = list(pool.map(partial(send_request, client, "symphony"), list_requests(options, None)))
+    requests = list_requests(options, date.today())
     with (folder / GGUF_MODELFILE).open("a") as modelfile:
         modelfile.write("PARAMETER num_thread 1\n")
     with serve_ollama(options.ollama, folder / GGUF_MODELFILE, scratch):
         client = openai.OpenAI(base_url=f"http://{OLLAMA_ADDRESS}/v1", api_key="unused")
-        compare_calls("Ollama", client, expected)
+        compare_replies("Ollama", client, requests, expected)
     with serve_llama(options.llama_server, folder / LLAMA_GGUF, scratch) as client:
-        compare_calls("llama.cpp", client, expected)
+        compare_replies("llama.cpp", client, requests, expected)
 
 
 def main() -> None:
@@ -195,6 +232,7 @@ def main() -> None:
     parser.add_argument("measurement", choices=measurements)
     parser.add_argument("run", type=Path)
     parser.add_argument("--requests", type=int)
+    parser.add_argument("--rows", type=Path)
     parser.add_argument("--converter", default="llama.cpp/convert_hf_to_gguf.py")
     parser.add_argument("--llama-server", default="llama-server")
     parser.add_argument("--ollama", default="ollama")
