@@ -11,6 +11,7 @@ from postgres_server import start_postgres
 from pretrained import encoder_or_skip
 
 from symphony_fl.edge.keys import certificates
+from symphony_fl.gateways.access import issue_personal_token
 from symphony_fl.gateways.app import parts_of
 from symphony_fl.learning.feedback.store import FILE, FeedbackStore
 from symphony_fl.learning.skills import SKILLS
@@ -39,8 +40,13 @@ def test_a_correction_and_a_sign_out_survive_a_restart(browser, run, tmp_path):
             assert cookie["secure"]
             page.get_by_role("button", name="Sign out").click()
             page.wait_for_url(f"{address}/login")
+            page.fill("#token", issue_personal_token(parts.private_key, "bob", ["requester"], 3600))
+            page.click("main button")
+            page.wait_for_url(f"{address}/")
         parts = parts_of(run, database)
         with serve(parts, *tls) as address:
+            assert page.goto(address).url == f"{address}/", "the other person stays signed in"
+            expect(page.locator("article")).to_have_count(0)
             context.add_cookies([cookie])
             assert page.goto(address).url == f"{address}/login"
             assert page.goto(address + link).status == 401

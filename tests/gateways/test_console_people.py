@@ -118,11 +118,11 @@ def test_a_right_answer_is_scored_although_the_verifier_has(sign_in, parts):
 
 
 def test_each_example_on_the_page_is_answered(sign_in):
-    ann, _ = sign_in("ann")
-    examples = ann.locator("details q").all_text_contents()
-    assert examples
-    for example in examples:
-        ask(ann, example)
+    for page, _ in map(sign_in, ("ann", "bob")):
+        examples = page.locator("details q").all_text_contents()
+        assert examples
+        for example in examples:
+            ask(page, example)
 
 
 def test_impact_counts_all_requests_and_repeats_the_corrected_ones(sign_in, parts):
