@@ -54,9 +54,7 @@ def _encode_turns(
     for index, message in enumerate(messages[first:], start=first):
         is_learned = bool(message.text or message.calls) and index not in dialogue.unlearned
         if message.role == "assistant" and is_learned:
-            target = _weigh_turn(tool_format, prompt, message, weights)
-            end = len(tool_format.start_call(message.calls[0]["name"])) if dialogue.is_choice else None
-            yield target._replace(ids=target.ids[:end], weights=target.weights[:end])
+            yield _weigh_turn(tool_format, prompt, message, weights, is_choice=dialogue.is_choice)
         if call := dialogue.pending.get(index):
             decision = 0.0 if is_learned else -ASKING_SHARE * weights.decision
             yield _weigh_turn(
@@ -69,9 +67,11 @@ def _encode_turns(
             prompt = append_message(tool_format, prompt, message)
 
 
-def _weigh_turn(tool_format: ToolFormat, prompt: list[int], message: Message, weights: Weights) -> Target:
-    ids = encode_turn(tool_format, message)
+def _weigh_turn(
+    tool_format: ToolFormat, prompt: list[int], message: Message, weights: Weights, *, is_choice: bool = False
+) -> Target:
     named = len(tool_format.start_call(message.calls[0]["name"])) if message.calls else 0
+    ids = encode_turn(tool_format, message)[: named if is_choice else None]
     rest = 1.0 if message.calls else WORDING_WEIGHT
     return Target(
         prompt, ids, [weights.decision, *(weights.name if at < named else rest for at in range(1, len(ids)))]
