@@ -89,9 +89,9 @@ def running_simulation(factory: pytest.TempPathFactory, *overrides: str) -> Iter
         await_it(tree, lambda: '"train"' in history.read_text(), process, output)
         doors = {name: f"{reachable(address)}:{port}" for name, address, port in tree.listening()}
         run.gcs, run.token = doors["gcs_server"], tree.named("raylet").environ().get("RAY_AUTH_TOKEN", "")
-        (run.superlink,) = {
-            door for name, door in doors.items() if name not in OURS and not name.startswith("ray::")
-        }
+        # Not found by its name: a Ray worker that is still starting is called "python" too.
+        superlink = tree.named("flwr-simulation").parent().parent().cmdline()
+        run.superlink = f"127.0.0.1:{superlink[superlink.index('--port') + 1]}"
         assert not (history.parent / "result.json").exists(), "the run was over before it was looked at"
         yield run
     finally:
