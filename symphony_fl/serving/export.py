@@ -30,7 +30,12 @@ from symphony_fl.serving.measured import HISTORY
 from symphony_fl.serving.merge import save_merged
 from symphony_fl.serving.modelfile import build_modelfile
 from symphony_fl.serving.ollama_route import describe_route, write_modelfiles
-from symphony_fl.serving.tools.export import describe_tool_serving, list_tool_notes
+from symphony_fl.serving.tools.export import (
+    describe_tool_serving,
+    list_tool_notes,
+    list_trained_tools,
+    write_definitions,
+)
 from symphony_fl.storage.base_record import BASE_RECORD
 from symphony_fl.storage.best_adapter import LAST_ADAPTER, read_best_adapter, read_exported_round
 from symphony_fl.storage.checkpoints import read_committed_adapter
@@ -170,7 +175,8 @@ def _write_export(
     """
     if folder.exists():
         raise RecipeError(f"--to {folder}: already exists; choose a new directory")
-    modelfile = build_modelfile(recipe, form.skill, form.report) if form.ollama else ""
+    tools = list_trained_tools(recipe, form.report) if form.merge else []
+    modelfile = build_modelfile(recipe, form.skill, form.report, tools) if form.ollama else ""
     staging = folder.with_name(f".{folder.name}.new")
     shutil.rmtree(staging, ignore_errors=True)  # of an export that was killed
     try:
@@ -185,6 +191,10 @@ def _write_export(
             _copy_files(Path(base), _list_model_files(Path(base)), staging / BASE)
             _set_base(staging, str(folder.absolute() / BASE))  # PEFT resolves it from the working directory
         card = _build_card(recipe, title, origin, BASE if Path(base).is_dir() else base, merged=form.merge)
+        if form.merge:
+            card += describe_tool_serving(recipe, tools)
+        if tools:
+            write_definitions(tools, staging)
         write_settings(recipe, staging)
         (staging / "README.md").write_text(card, encoding="utf-8")
         if modelfile:
@@ -242,7 +252,7 @@ library_name: {"transformers" if merged else "peft"}
 
 {origin}
 {_describe_guarantee(recipe)}
-{_describe_usage(recipe, base, merged=merged)}{describe_tool_serving(recipe) if merged else ""}"""
+{_describe_usage(recipe, base, merged=merged)}"""
 
 
 def _describe_guarantee(recipe: Recipe) -> str:

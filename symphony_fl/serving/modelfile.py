@@ -7,7 +7,7 @@ written as Go string literals, so that none of it is read as template code.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
@@ -22,6 +22,7 @@ from symphony_fl.serving.portable import adds_bos
 from symphony_fl.serving.replies import select_skill
 from symphony_fl.serving.tools.export import has_native_tools, has_tools
 from symphony_fl.serving.tools.ollama import ToolTemplate, quote_text, translate_tools
+from symphony_fl.tools.tool import Signature
 
 MIN_CONTEXT = 8192
 CONTEXT_EPISODES = 4  # an episode's token limit grows with the tools, and exceeds the length of their list
@@ -29,11 +30,13 @@ _SLOT = "\ue000"  # a private-use character that stands for a message
 _TAG = re.compile(r"<[^<>\s]+>|\[/?[A-Z_]+\]")
 
 
-def build_modelfile(recipe: Recipe, skill_name: str, report: Callable[[str], None]) -> str:
+def build_modelfile(
+    recipe: Recipe, skill_name: str, report: Callable[[str], None], trained: Sequence[Signature] = ()
+) -> str:
     """Return an Ollama Modelfile with a skill's prompt and stop strings, for a merged model in the same folder.
 
-    `report` receives warnings about parts that Ollama cannot reproduce. Raises SkillError for an unknown or ambiguous
-    skill, and RecipeError for a model that cannot answer under Ollama.
+    `report` receives warnings about parts that Ollama cannot reproduce, and `trained` has the run's own tools. Raises
+    SkillError for an unknown or ambiguous skill, and RecipeError for a model that cannot answer under Ollama.
     """
     if omits_joins(recipe):
         raise RecipeError(
@@ -49,7 +52,7 @@ def build_modelfile(recipe: Recipe, skill_name: str, report: Callable[[str], Non
     system = form.get("system", "")
     stops = list(form["stop"])
     runs_tools = getattr(skill, "runs_tools", False)
-    tools = _translate_tools(recipe, split_tools(system)[0])
+    tools = _translate_tools(recipe, split_tools(system)[0], trained)
     if tools is not None:
         system = split_tools(system)[0]  # clients send the tools
     elif runs_tools:
@@ -86,13 +89,13 @@ def _choose_context(recipe: Recipe) -> int:
     return min(wanted, load_text_model(recipe.model.name, recipe.model.revision).context or wanted)
 
 
-def _translate_tools(recipe: Recipe, system: str) -> ToolTemplate | None:
+def _translate_tools(recipe: Recipe, system: str, trained: Sequence[Signature]) -> ToolTemplate | None:
     """Return the template's parts for tools; None unless the run has tools in a format that Ollama reads."""
     if not has_native_tools(recipe):
         return None
     model = load_text_model(recipe.model.name, recipe.model.revision)
     bos = model.tokenizer.bos_token if adds_bos(recipe) else ""
-    return translate_tools(model, task_form(recipe), system, bos)
+    return translate_tools(model, task_form(recipe), system, bos, trained)
 
 
 def _explain_tools(recipe: Recipe) -> str:

@@ -7,7 +7,7 @@ import httpx
 import pytest
 from family_models import FAMILIES, save_family
 from random_models import save_random_model
-from tool_runs import SKILL, TOOLS, write_tool_run
+from tool_runs import SKILL, TOOLS, define_tool, write_tool_run
 
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.recipe import RecipeError, load_recipe
@@ -19,7 +19,7 @@ from symphony_fl.requests.tool_use import ToolCall, ToolMessage, ToolUse
 from symphony_fl.serving.card_code import describe_skill
 from symphony_fl.serving.export import ExportForm, export
 from symphony_fl.serving.portable import add_legacy_config
-from symphony_fl.serving.tools.ollama import translate_tools
+from symphony_fl.serving.tools.ollama import quote_text, translate_tools
 from symphony_fl.serving.tools.prompts import build_conversation
 
 
@@ -39,7 +39,7 @@ def export_merged(run, folder, *, ollama):
 def test_a_native_format_is_exported_without_the_owners_code(tmp_path):
     run = write_tool_run(tmp_path, "qwen3", "tasks.system=Help")
     (tmp_path / "vault.py").unlink()
-    assert "warning" not in export_merged(run, tmp_path / "out", ollama=True)
+    assert "lacks the tools' definitions" in export_merged(run, tmp_path / "out", ollama=True)
     modelfile = (tmp_path / "out/Modelfile-gguf").read_text()
     assert "if .ToolCalls }}<tool_call>\n{{ range" in modelfile  # where Ollama looks for the tag
     assert "<tools>" in modelfile and "<tool_response>" in modelfile
@@ -47,6 +47,16 @@ def test_a_native_format_is_exported_without_the_owners_code(tmp_path):
     assert f"PARAMETER num_ctx {min(8192, context)}\n" in modelfile
     card = (tmp_path / "out/README.md").read_text()
     assert "llama-server -m model.gguf --jinja" in card and "`'Help'`" in card
+
+
+def test_an_export_holds_the_trained_definitions(tmp_path):
+    run = write_tool_run(tmp_path, "qwen3")
+    assert "warning" not in export_merged(run, tmp_path / "out", ollama=True)
+    look, unlock = json.loads((tmp_path / "out/tools.json").read_text())
+    assert (look["function"]["name"], unlock["function"]["name"]) == ("look", "unlock")
+    modelfile = (tmp_path / "out/Modelfile-gguf").read_text()
+    assert 'eq $key "unlock code" }}' + quote_text(json.dumps(unlock)) in modelfile
+    assert "tools.json" in (tmp_path / "out/README.md").read_text()
 
 
 def test_the_short_format_is_referred_to_the_gateway(tmp_path):
@@ -83,6 +93,9 @@ def test_ollama_renders_the_gateways_prompts(tmp_path):
     model = save_family(tmp_path / "qwen", FAMILIES["Qwen2.5"])
     run = write_tool_run(tmp_path, "qwen3", f"model.name={model}", "tasks.system=Help")
     export_merged(run, tmp_path / "out", ollama=True)
+    _, unlock = json.loads((tmp_path / "out/tools.json").read_text())
+    assert "return" in unlock["function"], "a field that Ollama drops"
+    tools = [unlock, define_tool("look", where="string")]  # a trained name, with other parameters
     base = run.policy(run.agents[0]).base
     calls = ToolCall("look", '{"depth": 2, "place": "desk"}'), ToolCall("unlock", '{"code": 7}')
     turns = [
@@ -101,13 +114,13 @@ def test_ollama_renders_the_gateways_prompts(tmp_path):
     body = {
         "model": "trial",
         "messages": messages,
-        "tools": TOOLS,
+        "tools": tools,
         "stream": False,
         "_debug_render_only": True,
     }
     with serve_ollama(os.environ["SYMPHONY_TEST_OLLAMA"], tmp_path / "out/Modelfile", tmp_path):
         response = httpx.post(f"http://{OLLAMA_ADDRESS}/api/chat", json=body, trust_env=False, timeout=60)
     assert response.is_success, response.text
-    use = ToolUse(tuple(turns), tuple(tool["function"] for tool in TOOLS))
+    use = ToolUse(tuple(turns), tuple(tool["function"] for tool in tools))
     prompt = build_conversation(base, task_form(run.recipe), SKILLS[SKILL], use)
     assert response.json()["_debug_info"]["rendered_template"] == prompt.format.tokenizer.decode(prompt.ids)

@@ -1,14 +1,14 @@
 """The parts of an Ollama template that show tools, calls and results in a model's own format.
 
 They are cut from samples in that format. Ollama reads only calls in JSON, and learns their opening tag from the plain
-text after ``if .ToolCalls``.
+text after ``if .ToolCalls``. It drops and reorders parts of schemas, so the template holds those of training.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from jinja2 import TemplateError
@@ -16,6 +16,7 @@ from jinja2 import TemplateError
 from symphony_fl.learning.model.text_model import TextModel
 from symphony_fl.learning.prompts.task_form import TaskForm
 from symphony_fl.tools.formats import ToolFormat, Turn, choose_tool_format
+from symphony_fl.tools.tool import Signature
 
 _TEXT = "SymphonyText"
 _PARAMETERS = {"type": "object", "properties": {"value": {"type": "string", "description": "A value."}}}
@@ -44,6 +45,10 @@ _GO_TOOL = (
     '{"type": "function", "function": {"name": {{ json .Function.Name }}, '
     '"description": {{ json .Function.Description }}, '
     '"parameters": {{ with .Function.Parameters }}' + _GO_PARAMETERS + "{{ end }}}}"
+)
+_GO_KEY = (  # Go visits a map's keys in sorted order
+    "{{- $key := .Function.Name }}{{ range $name, $_ := .Function.Parameters.Properties }}"
+    '{{ $key = printf "%s %s" $key $name }}{{ end }}'
 )
 _GO_CALL = (
     '{"name": {{ json .Function.Name }}, "arguments": {{ "{" }}{{ $comma := "" }}'
@@ -91,17 +96,20 @@ class ToolTemplate:
         return "\n".join(lines)
 
 
-def translate_tools(model: TextModel, form: TaskForm, system: str, bos: str) -> ToolTemplate | None:
+def translate_tools(
+    model: TextModel, form: TaskForm, system: str, bos: str, trained: Sequence[Signature] = ()
+) -> ToolTemplate | None:
     """Return the template's parts, or None unless the model's own format has tools and tagged calls in JSON.
 
-    `system` is the default system text, and `bos` the start of a prompt that Ollama's tokenizer adds.
+    `system` is the default system text, and `bos` the start of a prompt that Ollama's tokenizer adds. A client's
+    tool with the name and the parameters' names of one in `trained` is shown as that one.
     """
     tool_format = choose_tool_format(model.tokenizer, form.thinking)
     if not tool_format.is_native:
         return None
     decode = tool_format.tokenizer.decode
     try:
-        offer = _translate_offer(model, form, system, bos)
+        offer = _translate_offer(model, form, system, bos, trained)
         _, reply_end = _split(decode(tool_format.write_turn(Turn(_TEXT))), [_TEXT])
         turn = _translate_turn(tool_format, reply_end)
         results = _split(decode(tool_format.encode_results([("sample", _TEXT)] * 2)), [_TEXT] * 2)
@@ -118,25 +126,41 @@ def quote_text(text: str) -> str:
     return f"{{{{ {json.dumps(text, ensure_ascii=False)} }}}}" if text else ""
 
 
-def _translate_offer(model: TextModel, form: TaskForm, system: str, bos: str) -> str:
+def _translate_offer(
+    model: TextModel, form: TaskForm, system: str, bos: str, trained: Sequence[Signature]
+) -> str:
     """Return the code for the system text and the tools. Raises ValueError."""
 
-    def render(*roles: str) -> str:
+    def render(*roles: str, tools: Sequence[Signature] = (_TOOL, _TOOL)) -> str:
         messages = [{"role": role, "content": _TEXT} for role in roles]
-        return form.render_messages(model, messages, [_TOOL, _TOOL]).text.removeprefix(bos)
+        return form.render_messages(model, messages, list(tools)).text.removeprefix(bos)
 
     samples = [_TOOL_JSON, _TOOL_JSON, _TEXT]
     system_start, system_end, *_ = _split(render("system", "user"), [_TEXT, *samples])
-    opening, gap, closing, _ = _split(render("user"), samples)
+    opening, gap, closing, rest = _split(render("user"), samples)
+    definitions = {}
+    for tool in trained:
+        key = " ".join([tool["name"], *sorted(tool.get("parameters", {}).get("properties", ()))])
+        text = render("user", tools=[{"type": "function", "function": tool}])
+        definitions[key] = text.removeprefix(opening).removesuffix(closing + _TEXT + rest)
     if system:
         opening = system_start + system + system_end
     lines = [
         "{{ if .System }}" + quote_text(system_start) + "{{ .System }}" + quote_text(system_end),
         "{{- else }}" + quote_text(opening) + "{{ end }}",
-        "{{- range $i, $_ := .Tools }}{{ if $i }}" + quote_text(gap) + "{{ end }}" + _GO_TOOL,
+        "{{- range $i, $_ := .Tools }}{{ if $i }}" + quote_text(gap) + "{{ end }}",
+        _select_definition(definitions),
         "{{- end }}" + quote_text(closing),
     ]
     return "\n".join(lines)
+
+
+def _select_definition(definitions: Mapping[str, str]) -> str:
+    """Return the code for one tool: the text under its key, or else its definition as Ollama has read it."""
+    lines = [_GO_KEY + "{{ if false }}"]
+    for key, text in definitions.items():
+        lines.append(f"{{{{- else if eq $key {json.dumps(key, ensure_ascii=False)} }}}}{quote_text(text)}")
+    return "\n".join([*lines, "{{- else }}" + _GO_TOOL + "{{ end }}"])
 
 
 def _translate_turn(tool_format: ToolFormat, reply_end: str) -> str:
