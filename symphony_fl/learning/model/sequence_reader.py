@@ -38,7 +38,7 @@ class SequenceReader:
         shape = self._forward.shape
         room = min(MAX_KEPT_BYTES, KEPT_SHARE * get_host_budget())
         for other in reversed(list(sequences)):
-            room -= len(sequences[other].ids) * shape.cache_width * shape.item_size
+            room -= len(sequences[other].ids) * shape.layers * shape.cache_width * shape.item_size
             if room < 0 or not (self.can_crop and sequences[other].ids):
                 del sequences[other]
         sequences[key] = self._kept

@@ -82,7 +82,8 @@ def test_a_request_reads_only_its_new_tokens(tmp_path, monkeypatch):
 def test_the_oldest_sequences_are_forgotten(tmp_path, monkeypatch):
     policy = load(tmp_path, "llama")
     forward = policy.forward(train=False)
-    monkeypatch.setattr(sequence_reader, "MAX_KEPT_BYTES", 2 * len(IDS) * 4 * forward.shape.cache_width)
+    token_bytes = 4 * forward.shape.layers * forward.shape.cache_width
+    monkeypatch.setattr(sequence_reader, "MAX_KEPT_BYTES", 2 * len(IDS) * token_bytes)
     for key in "abcad":
         read(policy, IDS, key=key)
     assert list(forward.recall()) == ["c", "a", "d"]
