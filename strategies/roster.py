@@ -138,7 +138,7 @@ class Roster:
         bases = {member.cohort: member.base for member in self.members()}
         if any(member.base != bases[member.cohort] for member in self.members()):
             listing = ", ".join(f"agent {m.agent}: {m.base}" for m in self.members())
-            raise RosterError(f"the agents have different base models ({listing})")
+            raise RosterError(f"the agents have different base models or calibrated bases ({listing})")
         self._bases = bases
 
     def restore(self, members: Iterable[Member]) -> None:

@@ -46,7 +46,9 @@ class BaseAgent:
         self.outboxes = outboxes
         self.policy = recipe_policy(recipe, number)
         self.policy.base.check_adapter(home.folder / "adapter")  # of a resumed run
-        self.initial, self.base = recipe_start(recipe, self.policy, number)  # equal for all agents of a rank
+        self.initial, self.base = recipe_start(
+            recipe, self.policy, number, home.folder
+        )  # equal within a rank
         loaded, self.damage = home.open()  # repaired corruption, until it is reported
         self.founded = loaded is None  # the state directory was empty
         self.state = loaded if loaded is not None else State(adapter=self.initial)
@@ -65,8 +67,8 @@ class BaseAgent:
 
     @property
     def base_digest(self) -> str:
-        """The base model's digest, in hexadecimal."""
-        return self.policy.base.digest.hex()
+        """The digest of the base model and of any calibrated bases, in hexadecimal."""
+        return self.policy.frozen_digest.hex()
 
     @property
     def lacks_start(self) -> bool:

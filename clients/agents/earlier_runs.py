@@ -43,6 +43,8 @@ def load_earlier_adapter(device: Path, recipe: Recipe, layout: Layout) -> np.nda
     for key in ("rank", "alpha", "targets", "layers"):
         if (value := getattr(earlier.adapter, key)) != getattr(recipe.adapter, key):
             raise AgentError(f"{prefix} had adapter.{key} = {value}; set the same")
+    if recipe.adapter.kind == "cores" != earlier.adapter.kind:
+        raise AgentError(f"{prefix} trained no cores; set adapter.kind = 'lora'")
     return load_adapter(locate_shared_adapter(home, gossips=recipe.gossips), layout)
 
 

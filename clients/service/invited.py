@@ -62,8 +62,9 @@ def join_run(service: Service, invitation: Invitation, confirmed: str = "") -> N
         if not agent.state.round:
             agent.home.discard()
         raise InvitationRejectedError(
-            f"this device's copy of {agent.recipe.model.name} has other base weights than the run's "
-            f"({agent.base_digest[:8]}, not {manifest.base[:8]}); get the founder's version, then join again"
+            f"this device's copy of {agent.recipe.model.name} has other base weights than the run's, or has calibrated "
+            f"other bases ({agent.base_digest[:8]}, not {manifest.base[:8]}); "
+            "get the founder's version, then join again"
         )
     if not has_other_base and digest(agent.initial) != manifest.start:
         data = joiner.fetch_start(

@@ -28,6 +28,7 @@ from symphony_fl.edge.control import SELF_PLAY
 from symphony_fl.exchange.flat import digest
 from symphony_fl.learning.rl.rewards import take_reward_metrics
 from symphony_fl.learning.saved_adapter import CONFIG, load_adapter
+from symphony_fl.storage.bases import read_bases
 from symphony_fl.storage.cohort import write_cohort
 from symphony_fl.storage.folders import made, write_json
 
@@ -141,6 +142,8 @@ class SelfPlay:
             found(home.folder, run, self._founding["recipe_json"], has_state=False)
             if self.recipe.cohorts.models:
                 write_cohort(home.folder, self.recipe.cohort)
+            if self.recipe.adapter.kind == "cores":
+                read_bases(source.folder).save(home.folder)
             home.commit(State(adapter=adapter, round=state.round, arrays=arrays))
         others = [path for path in results.iterdir() if path.is_dir() and path != home.folder]
         for path in sorted(others, key=lambda path: -path.stat().st_mtime)[MAX_RESULTS - 1 :]:

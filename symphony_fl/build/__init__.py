@@ -4,6 +4,7 @@ components.py       short name -> component; sources.py: the interface of a kind
 checks.py           rejects incompatible or ineffective options before a run starts; its parts are task_checks.py,
                     learning_checks.py (memory, self-play, shared reward) and validation_checks.py
 learners.py         policy, memory, sampler, learner, shared reward of an agent
+bases.py            the calibrated bases of `cores`
 local_data.py       a device's own data and reward functions in place of the recipe's
 cohorts.py          the choice of an agent's model, and the checks of a run with several
 privacy.py          the checks and the learner of a private run; exposure.py: warnings about its real units

@@ -61,6 +61,7 @@ from symphony_fl.learning.skills import SKILLS, SkillError
 from symphony_fl.learning.skills.base import ProposingSkill
 from symphony_fl.registry import RegistryError
 from symphony_fl.storage.adapter_files import AdapterFileError
+from symphony_fl.storage.bases import holds_cores
 
 _ANY_LAYOUT = Layout(names=("any",), shapes=((1 << 20,),))  # for checks that do not depend on the model
 _DATA_PROBLEM = "tasks: cannot be used with this device's data or reward functions; see its logs/agent.log"
@@ -298,8 +299,10 @@ def _check_adapter(recipe: Recipe, local: bool) -> None:
         raise RecipeError(str(error)) from None
     if not options.start:
         return
-    if options.kind != "lora" or options.ranks:
-        raise RecipeError("adapter.start: requires adapter.kind = 'lora' and the same rank on all agents")
+    if options.kind not in ("lora", "cores") or options.ranks:
+        raise RecipeError(
+            "adapter.start: requires adapter.kind = 'lora' or 'cores', and the same rank on all agents"
+        )
     if options.earlier_run:
         return
     if not options.start.startswith(("/", "~")) or (
@@ -309,6 +312,11 @@ def _check_adapter(recipe: Recipe, local: bool) -> None:
             f"adapter.start = {options.start!r}: must be an absolute path (starting with / or ~) to an "
             "adapter or a finished run, or on devices run:NAME",
             "adapter.start: cannot be used here",
+        )
+    if local and options.kind == "cores" and not holds_cores(Path(options.start).expanduser()):
+        raise LocalRecipeError(
+            f"adapter.start = {options.start!r}: is not a run that trained cores; set adapter.kind = 'lora'",
+            "adapter.start: holds no cores",
         )
     if local:
         try:

@@ -338,6 +338,8 @@ def largest_step(recipe: Recipe) -> float:
     if not isinstance(options, GRPOOptions | TRLOptions):
         return 1.0
     step = options.learning_rate
-    if recipe.has_whitened_steps:  # its longest step, from factors of zero
+    if recipe.has_whitened_steps and recipe.adapter.kind == "cores":  # a row of a step may have one value
+        step *= math.sqrt(recipe.adapter.rank)
+    elif recipe.has_whitened_steps:  # its longest step, from factors of zero
         step = max(step, math.sqrt(WHITENED_GAIN * step))
     return step * max(1, options.steps) * options.inner_epochs

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
+from symphony_fl.build.bases import install_bases
 from symphony_fl.build.components import agent_rank, install_sources
 from symphony_fl.build.model_size import uses_autocast
 from symphony_fl.build.privacy import build_public_start
@@ -87,16 +88,20 @@ def recipe_policy(recipe: Recipe, agent: int = 0, resources: Resources | None = 
     )
 
 
-def recipe_start(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.ndarray, bytes]:
+def recipe_start(
+    recipe: Recipe, policy: Policy, agent: int = 0, home: Path | None = None
+) -> tuple[np.ndarray, bytes]:
     """Return the agent's initial adapter theta_0, float32 [P], and the 16-byte base digest that its updates carry.
 
     theta_0 is the mean of the adapters in `adapter.start`, or else a seeded new adapter. A self-play bootstrap trains
     the new one on the form of a proposal, once per machine (`common_start.py`). Training may round differently on
     another CPU, so the digest covers a loaded or trained theta_0 as well as the base model. May change the policy's
-    adapter.
+    adapter. It also installs the bases of `cores`, which the state directory `home` keeps.
     """
+    if policy.kind == "cores":
+        install_bases(recipe, policy, task_form(recipe), home, _locate_earlier_home(recipe, home))
     if recipe.adapter.earlier_run:  # the agent loads it from its device
-        return policy.initial(recipe.seed), policy.base.digest
+        return policy.initial(recipe.seed), policy.frozen_digest
     if recipe.adapter.start:
         policy.initial(recipe.seed)  # initializes the frozen factors
         folders = adapters_in(Path(recipe.adapter.start).expanduser())
@@ -112,11 +117,18 @@ def recipe_start(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.nda
     if recipe.privacy.has_public_start:
         bootstrap = build_public_start(recipe)
     if bootstrap is None:
-        return policy.initial(recipe.seed), policy.base.digest
+        return policy.initial(recipe.seed), policy.frozen_digest
     from symphony_fl.learning.selfplay.common_start import common_start
 
     start = common_start(policy, recipe.seed, bootstrap, grpo_settings(recipe), start_name(recipe, agent))
     return start, start_base(policy, start)
+
+
+def _locate_earlier_home(recipe: Recipe, home: Path | None) -> Path | None:
+    """Return the state directory that holds the adapter of `adapter.start`, if any."""
+    if recipe.adapter.earlier_run:
+        return home and home.with_name(recipe.adapter.earlier_run)
+    return adapters_in(Path(recipe.adapter.start).expanduser())[0].parent if recipe.adapter.start else None
 
 
 def _build_bootstrap(recipe: Recipe) -> Bootstrap | None:
@@ -138,7 +150,7 @@ def _build_bootstrap(recipe: Recipe) -> Bootstrap | None:
 
 def start_base(policy: Policy, start: np.ndarray) -> bytes:
     """Return the 16-byte digest of the base model and the initial adapter `start`, which all updates must carry."""
-    return hashlib.sha256(policy.base.digest + digest(start)).digest()[:DIGEST_BYTES]
+    return hashlib.sha256(policy.frozen_digest + digest(start)).digest()[:DIGEST_BYTES]
 
 
 def start_name(recipe: Recipe, agent: int = 0) -> str:

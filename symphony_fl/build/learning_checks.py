@@ -31,8 +31,8 @@ def check_grpo_options(recipe: Recipe) -> None:
         return
     _check_unsampled(recipe, learner)
     check_weights(recipe, learner.weights)
-    if learner.optimizer == "whitened" and recipe.adapter.kind != "lora":
-        raise RecipeError("learner.optimizer = 'whitened': needs adapter.kind 'lora'")
+    if learner.optimizer == "whitened" and recipe.adapter.kind not in ("lora", "cores"):
+        raise RecipeError("learner.optimizer = 'whitened': needs adapter.kind 'lora' or 'cores'")
     changed = learner.model_dump(exclude_defaults=True)
     proposes = isinstance(recipe.selfplay, SelfPlayOptions) and not recipe.tasks.rows
     for is_ignored, names, condition in (

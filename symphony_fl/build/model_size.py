@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from typing import Any
 
@@ -14,6 +15,7 @@ from symphony_fl.learning.model.memory_budget import (
     estimate_minimum_bytes,
     has_only_attention,
 )
+from symphony_fl.learning.model.model_check import CORED_KINDS
 from symphony_fl.learning.model.model_metadata import ModelMetadata, read_model_metadata
 
 
@@ -30,15 +32,16 @@ def build_model_shape(metadata: ModelMetadata, recipe: Recipe) -> ModelShape:
     """Return a model's dimensions and weight sizes, with the recipe's precision and its largest adapter rank."""
     model = recipe.model
     adapter = recipe.adapter
+    rank = max(adapter.ranks or [adapter.rank])
+    if adapter.kind in CORED_KINDS:  # frozen bases have few copies, and cores are small
+        rank = math.ceil(rank / 8)
     shape = ModelShape.from_config(
         metadata.config,
         parameters=metadata.parameters,
         unquantized_parameters=metadata.unquantized_parameters,
         dtype=model.dtype,
         quantization=model.quantization,
-        adapter_parameters=metadata.estimate_adapter_parameters(
-            max(adapter.ranks or [adapter.rank]), adapter.targets
-        ),
+        adapter_parameters=metadata.estimate_adapter_parameters(rank, adapter.targets),
     )
     return shape.add_autocast_copies() if uses_autocast(recipe) else shape
 

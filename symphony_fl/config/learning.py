@@ -33,9 +33,10 @@ _EARLIER_RUN = re.compile(r"run:([A-Za-z0-9][A-Za-z0-9._-]{0,127})")
 class AdapterOptions(Options):
     """The trainable adapter."""
 
-    kind: Literal["lora", "lora_fa", "lora_sb"] = option(
+    kind: Literal["lora", "lora_fa", "lora_sb", "cores"] = option(
         "lora",
-        "lora: both factors; lora_fa: B alone, A is drawn from the seed; lora_sb: an r x r core between frozen bases",
+        "lora: both factors; lora_fa: B alone, A is drawn from the seed; lora_sb: an r x r core between the weights' "
+        "singular vectors; cores: such a core between bases that are calibrated on bundled text in the run's prompt",
     )
     rank: int = option(8, "rank r of the adapter", low=1, high=1024)
     ranks: list[int] = option(

@@ -10,6 +10,7 @@ import numpy as np
 from symphony_fl.exchange.flat import Layout
 from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.storage.adapter_files import CONFIG, WEIGHTS, adapters_in
+from symphony_fl.storage.bases import CORES
 
 __all__ = ["CONFIG", "WEIGHTS", "adapters_in", "load_adapter", "read_base_name", "saved_settings"]
 
@@ -35,7 +36,7 @@ def load_adapter(folder: Path, layout: Layout) -> np.ndarray:
     ModelError
         It has other parameters than the layout, or values that are not finite.
     """
-    tensors = _read_tensors(folder / WEIGHTS)
+    tensors = _read_tensors(folder / (CORES if layout.names[0].endswith(".core") else WEIGHTS))
     shapes = {name: tensor.shape for name, tensor in tensors.items()}
     wanted = dict(zip(layout.names, layout.shapes, strict=True))
     if shapes != wanted:

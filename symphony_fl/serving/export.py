@@ -37,6 +37,7 @@ from symphony_fl.serving.tools.export import (
     write_definitions,
 )
 from symphony_fl.storage.base_record import BASE_RECORD
+from symphony_fl.storage.bases import CORES
 from symphony_fl.storage.best_adapter import LAST_ADAPTER, read_best_adapter, read_exported_round
 from symphony_fl.storage.checkpoints import read_committed_adapter
 from symphony_fl.storage.folders import home_folder
@@ -145,6 +146,8 @@ def export_checkpoint(
     install_sources(recipe)
     policy = recipe_policy(recipe, agent, plan_serving(recipe, Resources(at_once=1)))
     policy.base.check_adapter(home / ADAPTER)
+    if policy.kind == "cores":
+        policy.load_bases(home)
     policy.initial(recipe.seed)  # draws the frozen factors
     policy.set(adapter)
     origin = f"Checkpoint after round {round} of {recipe.rounds}, recipe `{recipe.digest}`."
@@ -182,6 +185,7 @@ def _write_export(
     try:
         adapter = staging / ADAPTER if form.merge else staging
         save(adapter)
+        (adapter / CORES).unlink(missing_ok=True)  # useless without the bases
         base = read_base_name(adapter)
         if form.merge:
             save_merged(recipe, adapter, staging, form.report)

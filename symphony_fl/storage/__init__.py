@@ -6,6 +6,7 @@ private.py        owner-only files and directories
 temporary.py      directories that are removed when their process ends
 event_files.py    file-based tracking stores
 adapter_files.py  settings of a saved PEFT adapter; base_record.py: the digest of its base model
+bases.py          the frozen bases of `cores`
 checkpoints.py    checksums and adapter of an agent's state file
 best_adapter.py   the adapter that is exported if the last is worse; validation_scores.py: the scores by round
 verdicts.py       a sample of accepted and rejected proposals; completions.py: of completions

@@ -13,6 +13,7 @@ from symphony_fl.config.recipe import LocalRecipeError, load_run_of_adapter
 from symphony_fl.config.rows import RowsOptions
 from symphony_fl.launch.run_directory import read_run_name
 from symphony_fl.storage.adapter_files import CONFIG, adapters_in
+from symphony_fl.storage.bases import holds_cores
 from symphony_fl.storage.best_adapter import report_initial_adapters
 from symphony_fl.storage.folders import home_folder, named_run
 
@@ -31,8 +32,10 @@ class Start:
     def adapter(self) -> dict[str, Any]:
         """The values of a recipe's `adapter` section that initialize a new run from this adapter."""
         if not self.is_on_devices or self.recipe is None:
-            return {"start": str(self.folder)}
+            return {"start": str(self.folder)} | ({"kind": "cores"} if holds_cores(self.folder) else {})
         shape = self.recipe.adapter.model_dump(include={"rank", "alpha", "targets", "layers"})
+        if self.recipe.adapter.kind == "cores":
+            shape["kind"] = "cores"
         return shape | {"start": f"run:{read_run_name(self.folder)}"}
 
     @property

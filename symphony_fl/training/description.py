@@ -52,6 +52,8 @@ def describe_plan(recipe: Recipe, model: TextModel, length: str, remarks: Sequen
         settings["step"] += f" after {counted(warmup, 'warm-up step')}"
     if recipe.has_whitened_steps:
         settings["step"] += ", whitened"
+    if recipe.adapter.kind == "cores":
+        settings["step"] += f", on cores of rank {recipe.adapter.rank}"
     if recipe.adapter.layers:
         settings["step"] += f", on the last {counted(recipe.adapter.layers, 'layer')}"
     if learner.kl:

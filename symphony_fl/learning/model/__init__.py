@@ -4,6 +4,7 @@ base_model.py        frozen weights, identified by their digest; model_cache.py;
 model_check.py       validation of model and adapter settings before loading
 llama_weights.py     weights for the plain forward pass, read without transformers
 adapters.py          the trainable part as one flat vector; layer_adapters.py, core_adapter.py: its layers
+calibration.py       the bases of `cores`, from shared text
 forward.py           the forward pass protocol; llama_forward.py: the plain one; forward_choice.py: the choice
 memory_budget.py     the memory budget and estimates of a pass
 threads.py           single-threaded computation

@@ -7,6 +7,7 @@ W + (alpha / r) B A with A [r, in] and B [out, r]. Kinds:
 - `lora_fa`: A is drawn from the run's seed and frozen, and only B is trained and exchanged. Averaging B then
   averages the product exactly (Zhang et al., "LoRA-FA", 2023; Sun et al., "FFA-LoRA", ICLR 2024).
 - `lora_sb`: an r x r core between frozen bases of W's dominant singular subspaces (`core_adapter.py`).
+- `cores`: the same between calibrated bases (`calibration.py`), which `load_bases` installs.
 
 The adapter is float32 for any dtype of the base. Its parameters are views into one flat tensor, so reading or
 replacing an adapter is one copy.
@@ -26,9 +27,11 @@ from typing import TYPE_CHECKING, Any, cast
 
 import numpy as np
 import torch
+from safetensors.torch import save_file
 
 from symphony_fl.exchange.flat import Layout
 from symphony_fl.learning.model.base_model import Base, load_base, release_bases
+from symphony_fl.learning.model.core_adapter import CoredB
 from symphony_fl.learning.model.forward import BudgetedForward, KeptSequence, LlamaForward
 from symphony_fl.learning.model.heap import release_free_pages
 from symphony_fl.learning.model.layer_adapters import (
@@ -46,6 +49,8 @@ from symphony_fl.learning.model.observation import Observer, observe_modules
 from symphony_fl.learning.model.packed_linear import release_packed_weights
 from symphony_fl.learning.model.prefix_cache import Prefix, SharedPrefix
 from symphony_fl.storage.base_record import write_base_record
+from symphony_fl.storage.bases import BASES, CORES, read_bases, read_checksum
+from symphony_fl.storage.folders import FolderError
 
 if TYPE_CHECKING:
     from peft import PeftModel
@@ -116,6 +121,8 @@ class Policy:
                 else self._list_module_parameters()
             )
         self._frozen_seed: int | None = None
+        self._bases_checksum = ""
+        self._fingerprint = b""
         self._frozen: dict[str, torch.nn.Parameter] = {}
         self._trained: dict[str, torch.nn.Parameter] = {}
         for name, parameter in named:
@@ -162,7 +169,12 @@ class Policy:
 
     def _recall_sequences(self) -> dict[Hashable, KeptSequence]:
         """Return what was read with the current adapter, if that is one of the last `KEPT_ADAPTERS`."""
-        key = hashlib.sha256(self.get()).digest(), self._adapter_is_on, self._frozen_seed
+        key = (
+            hashlib.sha256(self.get()).digest(),
+            self._adapter_is_on,
+            self._frozen_seed,
+            self._bases_checksum,
+        )
         kept = self._kept[key] = self._kept.pop(key, {})
         for stale in list(self._kept)[:-KEPT_ADAPTERS]:
             del self._kept[stale]
@@ -262,13 +274,66 @@ class Policy:
             self.set(before)
 
     def save(self, folder: Path) -> None:
-        """Save the adapter in peft's format, with the digest of its base model."""
+        """Save the adapter in peft's format, with the digest of its base model, and any `cores` to continue from."""
         if self._adapters is None:
             self.model.active_peft_config.revision = self.base.revision or None
             self.model.save_pretrained(folder)
         else:
             save_adapters(self._adapters, self._settings, self.base.source, folder, self.base.revision)
         write_base_record(folder, self.base.digest, self.base.precision)
+        if self.kind == "cores":
+            save_file(
+                {name: core.detach().cpu().clone() for name, core in self._trained.items()}, folder / CORES
+            )
+
+    @property
+    def frozen_digest(self) -> bytes:
+        """The digest of what agents must share to exchange updates: the base model, and the bases of `cores`."""
+        digest = self.base.digest
+        return (
+            hashlib.sha256(digest + self._fingerprint).digest()[: len(digest)]
+            if self._fingerprint
+            else digest
+        )
+
+    def load_bases(self, folder: Path) -> None:
+        """Install the bases of `cores` that a folder holds, unless they are installed. Raises FolderError."""
+        if (checksum := read_checksum(folder)) == self._bases_checksum:
+            return
+        bases = read_bases(folder)
+        frozen = self._list_bases()
+        if {name: one.shape for name, one in bases.arrays.items()} != {
+            name: one.shape for name, one in frozen.items()
+        }:
+            raise FolderError(f"{folder / BASES}: does not fit this model and adapter")
+        with torch.no_grad():
+            for name, tensor in frozen.items():
+                tensor.copy_(torch.from_numpy(bases.arrays[name]))
+        self._bases_checksum, self._fingerprint = checksum, bases.fingerprint
+
+    def build_probe(self) -> Policy:
+        """Return an untrained LoRA policy on the same layers, whose passes can be observed. It never autocasts."""
+        settings = self._settings
+        probe = Policy(self.base, rank=1, alpha=1.0, targets=settings.targets, layers=settings.layers)
+        probe.set(probe.initial(0))
+        return probe
+
+    def _list_bases(self) -> dict[str, torch.Tensor]:
+        """Return each layer's V and U, under the names of LoRA's A and B."""
+        names = {parameter: name for name, parameter in self._frozen.items()}
+        bases: dict[str, torch.Tensor] = {}
+        for adapter in self._list_layer_adapters():
+            assert isinstance(adapter.b, CoredB)
+            name = names[cast(torch.nn.Parameter, adapter.a.weight)]
+            bases |= {name: adapter.a.weight, name.replace(".lora_A.", ".lora_B."): adapter.b.basis}
+        return bases
+
+    def _list_layer_adapters(self) -> list[LayerAdapter]:
+        if self._adapters is not None:
+            return list(self._adapters.values())
+        from symphony_fl.learning.model.modules.peft_adapters import list_layer_adapters
+
+        return list_layer_adapters(self.model)
 
     def initial(self, seed: int) -> np.ndarray:
         """Return a run's initial adapter, float32 [P]: B = 0, A ~ U(-1/sqrt(in), 1/sqrt(in)), R = 0.
@@ -320,9 +385,10 @@ class Policy:
             draw_bases(self._iter_adapted_weights(), seed)
             self._frozen_seed = seed
             return
-        for name, parameter in self._frozen.items():
-            with torch.no_grad():
-                parameter.copy_(torch.from_numpy(_draw_initial_factor(name, parameter.shape, seed)))
+        if not self._bases_checksum:  # until `load_bases`, U is zero and cores have no effect
+            for name, parameter in self._frozen.items():
+                with torch.no_grad():
+                    parameter.copy_(torch.from_numpy(_draw_initial_factor(name, parameter.shape, seed)))
         self._frozen_seed = seed
 
     def _iter_adapted_weights(self) -> Iterator[tuple[torch.Tensor, LayerAdapter]]:
@@ -363,7 +429,7 @@ class Policy:
 
 def is_trained(kind: str, name: str) -> bool:
     """Return whether the adapter parameter with this name is trained and exchanged."""
-    return kind == "lora" or ".lora_B." in name  # lora_sb stores its core as B's parameter
+    return kind == "lora" or ".lora_B." in name  # a core is B's parameter
 
 
 def _flatten_parameters(parameters: dict[str, torch.nn.Parameter], size: int) -> torch.Tensor:

@@ -1,9 +1,9 @@
-"""Adapters whose only trained part is an r x r core between frozen bases: `lora_sb`.
+"""Adapters whose only trained part is an r x r core between frozen bases: `cores` and `lora_sb`.
 
-W becomes W + (alpha / r) U R V with U [out, r] and V [r, in] orthonormal, spanning the dominant singular
-subspaces of W, and R [r, r] trained from zero. U and V are the same on every agent, so averaging R averages
-the product exactly, and an update has r^2 parameters per layer of any size.
+W becomes W + (alpha / r) U R V with U [out, r], V [r, in], and R [r, r] trained from zero. U and V are the same on
+every agent, so averaging R averages the product exactly, and an update has r^2 parameters per layer of any size.
 
+`cores` takes its bases from `calibration.py`. Those of `lora_sb` span the dominant singular subspaces of W, after
 Balazy et al., "LoRA-XS: Low-Rank Adaptation with Extremely Small Number of Parameters", arXiv 2405.17604.
 Departures: the singular values are left out of the bases, so that one learning rate means the same in every
 layer; R starts at exactly zero; and the bases come from a few steps of orthogonal iteration from a seeded start
@@ -83,7 +83,7 @@ def check_core(layer: str, rows: int, columns: int, rank: int) -> None:
     """Reject a rank above the weight's smaller dimension, because the surplus parameters would never train."""
     if rank > min(rows, columns):
         raise ModelError(
-            f"adapter.rank = {rank}: must be at most {min(rows, columns)} for kind 'lora_sb' on {layer}, "
+            f"adapter.rank = {rank}: must be at most {min(rows, columns)} for a core on {layer}, "
             f"which is {rows} x {columns}; or leave the layer out of adapter.targets"
         )
 

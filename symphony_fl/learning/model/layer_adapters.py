@@ -17,7 +17,7 @@ from symphony_fl.learning.model.core_adapter import CoredB, check_core
 from symphony_fl.learning.model.layer_names import find_layer, list_layer_numbers
 from symphony_fl.learning.model.llama_forward import Factors
 from symphony_fl.learning.model.llama_weights import LlamaWeights
-from symphony_fl.learning.model.model_check import ALL_LINEAR
+from symphony_fl.learning.model.model_check import ALL_LINEAR, CORED_KINDS
 from symphony_fl.learning.model.model_metadata import PROJECTIONS
 
 _PREFIX = "base_model.model."  # prefix of peft's saved parameter names
@@ -42,7 +42,7 @@ class AdapterSettings:
 
 @dataclass(frozen=True)
 class LayerAdapter:
-    """The two factors of one linear layer; with `lora_sb`, B is a core behind a basis."""
+    """The two factors of one linear layer; with `lora_sb` and `cores`, B is a core behind a basis."""
 
     a: torch.nn.Linear
     b: torch.nn.Linear | CoredB
@@ -69,13 +69,13 @@ def layer_adapters(weights: LlamaWeights, settings: AdapterSettings) -> dict[str
     for name in weights.projections:
         if name.rpartition(".")[2] in targets and find_layer(name) in layers:
             rows, columns = weights.tensors[f"{name}.weight"].shape
-            if settings.kind == "lora_sb":
+            if settings.kind in CORED_KINDS:
                 check_core(name, rows, columns, settings.rank)
             b = torch.nn.Linear(settings.rank, rows, bias=False)
             torch.nn.init.zeros_(b.weight)
             adapters[name] = LayerAdapter(
                 torch.nn.Linear(columns, settings.rank, bias=False),
-                CoredB(rows, settings.rank, b.weight.device) if settings.kind == "lora_sb" else b,
+                CoredB(rows, settings.rank, b.weight.device) if settings.kind in CORED_KINDS else b,
             )
     return adapters
 

@@ -230,10 +230,12 @@ def side_by_side(parts: Sequence[tuple[torch.Tensor, Factors | None]], autocast:
     )
     if min(weights[0].shape) >= PACKED_FROM:
         return UnfoldedProjection(weights[0], a, b, tuple(weights[1:]), autocast, sites=sites)
-    weight = weights[0] if len(parts) == 1 else torch.cat(weights)
-    if a is None or b is None:
-        return Projection(weight)
-    return Projection(torch.addmm(weight, b.detach(), a.detach()), a, b, sites=sites)
+    if not adapters:
+        return Projection(weights[0] if len(parts) == 1 else torch.cat(weights))
+    weight = torch.cat(weights)
+    for site, adapter in zip(sites, adapters, strict=True):
+        weight[site.columns].addmm_(site.b.detach() * adapter.scale, site.a.detach())
+    return Projection(weight, a, b, sites=sites)
 
 
 def llama_states(

@@ -13,7 +13,8 @@ from symphony_fl.learning.model.hardware import probe_hardware
 
 QUANTIZATIONS = ("none", "nf4")
 DTYPES = ("float32", "bfloat16", "float16")
-KINDS = ("lora", "lora_fa", "lora_sb")
+KINDS = ("lora", "lora_fa", "lora_sb", "cores")
+CORED_KINDS = ("lora_sb", "cores")
 ALL_LINEAR = "all-linear"
 _SCALES = (1e-4, 1e4)  # bounds of alpha / r; far beyond them nothing is learnt, or float32 overflows
 

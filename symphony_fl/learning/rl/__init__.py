@@ -6,6 +6,7 @@ exploration.py       episodes that try unused tools; demonstrations.py: episodes
 grpo.py              the local learner of eq. 7; grpo_loss.py: its mathematics; grpo_settings.py
 policy_gradient.py   the step that learners share; batches.py, shared_prompts.py, adamw.py: its parts
 whitened.py          the optimizer for targets; step_sizes.py: its constants; backtracking.py: too long steps
+core_steps.py        the same optimizer for `cores`
 micro_batches.py     passes that fit the memory budget; token_scores.py: logits in chunks
 token_tree.py        rows with a long common start in one pass; host_reads.py: reads from an accelerator
 rollout_learner.py   a step on rollouts that others sampled; rollouts.py: how those are checked

@@ -23,6 +23,7 @@ from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.adamw import AdamW, load_optimizer_arrays, optimizer_arrays
 from symphony_fl.learning.rl.batches import Anchor, Batch, Scored, encoded
+from symphony_fl.learning.rl.core_steps import CoreSteps
 from symphony_fl.learning.rl.grpo_loss import grpo_loss, k3
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.micro_batches import Tokens, measure_common_start
@@ -46,7 +47,9 @@ class PolicyGradient:
     def __init__(self, policy: Policy, settings: GRPOSettings, *, whiten: bool = False) -> None:
         self.policy = policy
         self.settings = settings
-        build = partial(Whitened, policy) if whiten else partial(AdamW, policy.parameters())
+        build: Callable[..., AdamW] = partial(CoreSteps if whiten else AdamW, policy.parameters())
+        if whiten and policy.kind == "lora":
+            build = partial(Whitened, policy)
         self.optimizer: AdamW = build(
             rate=settings.learning_rate,
             betas=settings.betas,

@@ -8,6 +8,7 @@ targets.py      steps without sampling, their optimizer and their layers
 scale.py        the model's size
 noise.py        a private run's settings, batch and noise
 hardware.py     precision, and the batch on an accelerator
+cores.py        cores and a sparse exchange, in place of dense signs
 weights.py      the work and the weight of agents with unequal rows
 length.py       rounds, intervals and time limits
 """

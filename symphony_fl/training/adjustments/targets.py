@@ -86,7 +86,9 @@ def _suits_whitening(facts: Facts, draft: Draft) -> bool:
     adapter = recipe.adapter
     if recipe.tasks.thinking or facts.has_other_models or _has_experts(facts):
         return False
-    if adapter.kind != "lora" or adapter.targets != ["all-linear"] or (adapter.start and not adapter.layers):
+    if adapter.kind not in ("lora", "cores") or adapter.targets != ["all-linear"]:
+        return False
+    if adapter.start and not adapter.layers and adapter.kind == "lora":
         return False
     if recipe.strategy.name == "async_gossip" or (recipe.gossips and recipe.exchange.rule.name != "epidemic"):
         return False

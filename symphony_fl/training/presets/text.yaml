@@ -31,8 +31,25 @@ whitened:
   reason: Whitened steps learn more from each row.
 
 signs:
-  when: Whitened steps, with gossip
+  when: Whitened steps on LoRA's factors, with gossip
   values:
     exchange.selection.name: dense
     exchange.rule.decay: 0.0
   reason: A sparse update would undo the whitening, so agents send one bit for every parameter.
+
+cores:
+  when: Whitened steps on labels, with gossip and a float32 model, unless you set an option of the adapter, optimizer or selection
+  values:
+    adapter.kind: cores
+    adapter.rank: 64
+    adapter.alpha: 128.0
+  reason: Cores average exactly, and their bases keep the noise of a sparse update small.
+
+sparse:
+  when: Cores
+  values:
+    exchange.selection.name: topk
+    exchange.selection.density: 0.05
+    exchange.rule.decay: 0.5
+    learner.beta1: 0.5
+  reason: This share of the signs learns about as much as all signs of LoRA's factors.

@@ -14,7 +14,7 @@ from transformers.pytorch_utils import Conv1D
 from symphony_fl.learning.model.core_adapter import CoredB, CoredExperts, check_core
 from symphony_fl.learning.model.layer_adapters import AdapterSettings, LayerAdapter
 from symphony_fl.learning.model.layer_names import find_layer, list_layer_numbers
-from symphony_fl.learning.model.model_check import ModelError
+from symphony_fl.learning.model.model_check import CORED_KINDS, ModelError
 from symphony_fl.learning.model.modules.lean_peft import (
     LoraConfig,
     LoraLayer,
@@ -62,14 +62,14 @@ def attach(model: PreTrainedModel, settings: AdapterSettings) -> PeftModel:
         )
     named = [name for name, layer in layers.items() if not isinstance(layer, ParamWrapper)]
     check_targets(bare, targets, named)
-    if settings.kind == "lora_sb":
+    if settings.kind in CORED_KINDS:
         for name, layer in layers.items():
             layer.lora_B[_ADAPTER] = _build_core(name, layer)
     return peft_model
 
 
 def _build_core(name: str, layer: LoraLayer) -> CoredB:
-    """Build the `lora_sb` core that replaces a layer's B."""
+    """Build the core that replaces a layer's B."""
     a = layer.lora_A[_ADAPTER]
     b = layer.lora_B[_ADAPTER]
     experts = layer.num_experts if isinstance(layer, ParamWrapper) else 1
@@ -88,10 +88,17 @@ def install(model: PeftModel, adapters: Mapping[str, LayerAdapter]) -> None:
         layers[name].lora_B[_ADAPTER] = adapter.b
 
 
+def list_layer_adapters(model: PeftModel) -> list[LayerAdapter]:
+    """Return the factors of each adapted layer."""
+    return [
+        LayerAdapter(layer.lora_A[_ADAPTER], layer.lora_B[_ADAPTER])
+        for layer in _get_lora_layers(model).values()
+    ]
+
+
 def adapted_weights(model: PeftModel) -> Iterator[tuple[torch.Tensor, LayerAdapter]]:
-    """Yield each adapted layer's dequantized weight, [out, in] or [E, out, in], with its adapter."""
-    for layer in _get_lora_layers(model).values():
-        yield _get_weight(layer), LayerAdapter(layer.lora_A[_ADAPTER], layer.lora_B[_ADAPTER])
+    """Iterate over each adapted layer's dequantized weight, [out, in] or [E, out, in], with its adapter."""
+    return zip(map(_get_weight, _get_lora_layers(model).values()), list_layer_adapters(model), strict=True)
 
 
 def _get_weight(layer: LoraLayer) -> torch.Tensor:
