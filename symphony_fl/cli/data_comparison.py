@@ -58,10 +58,18 @@ def compare_on_data(request: TrainRequest, seeds: Sequence[int], runtime: str, j
         for seed in seeds:
             recipes += _list_strategies(_load_plan(request, seed, folder, report), report)
         report(f"comparing {len(recipes)} runs in {folder}; the same command resumes them")
-        results = _run_missing(recipes, folder, runtime)
-        write_result(json_file, {"runs": results})
-        _show_results(results, asked, folder)
+        results = run_comparison(recipes, asked, folder, runtime, json_file)
     return 0 if all(result["status"] == "completed" for result in results) else 1
+
+
+def run_comparison(
+    recipes: Sequence[Recipe], asked: Recipe, folder: Path, runtime: str, json_file: str | None = None
+) -> list[Result]:
+    """Run or resume recipes in a folder, print and track their comparison under `asked`, and return the results."""
+    results = _run_missing(recipes, folder, runtime)
+    write_result(json_file, {"runs": results})
+    _show_results(results, asked, folder)
+    return results
 
 
 def _check_request(request: TrainRequest, asked: Recipe) -> None:

@@ -50,6 +50,9 @@ def plan_wide(wide_model, write_tickets, tmp_path, monkeypatch):
     ("override", "kind", "density"),
     [
         ("seed=1", "cores", 0.05),
+        ("adapter.kind=cores adapter.rank=16 exchange.selection.density=0.2", "cores", 0.2),
+        ("adapter.kind=cores strategy=fedavg", "cores", 1),
+        ("adapter.kind=cores exchange.rule=tree", "cores", 0.5),
         ("adapter.rank=8", "lora", 1),
         ("agents=1", "lora", 1),
         ("strategy=fedavg", "lora", 1),
@@ -58,7 +61,8 @@ def plan_wide(wide_model, write_tickets, tmp_path, monkeypatch):
     ],
 )
 def test_cores_give_way_to_the_users_options(plan_wide, override, kind, density):
-    recipe = plan_wide(override)
+    recipe = plan_wide(*override.split())
+    assert recipe.has_whitened_steps and recipe.adapter.alpha == 2 * recipe.adapter.rank
     assert (recipe.adapter.kind, recipe.density) == (kind, density)
 
 

@@ -10,6 +10,7 @@ from symphony_fl.training.draft import Draft
 from symphony_fl.training.facts import Facts
 from symphony_fl.training.presets import select_parts
 
+SCALE = 2.0  # alpha over the rank
 MIN_HIDDEN = 256  # below which a core is most of a layer
 MIN_CACHE_WIDTH = 128  # twice the rank, for the keys and the values
 _USER_OPTIONS = (
@@ -19,13 +20,27 @@ _USER_OPTIONS = (
 
 
 def choose_cores(facts: Facts, draft: Draft) -> Iterator[Choice]:
-    """Choose cores and a sparse exchange where they are measured. A run that continues cores needs its start's."""
-    has_start = bool(draft.recipe.adapter.start)
-    has_cores = draft.values.get("adapter", {}).get("kind") == "cores"
-    if _suits_cores(facts, draft) and (not has_start or (has_cores and _keeps_bases(facts))):
-        yield from select_parts("text", *(() if has_start else ("cores",)), "sparse")
-    elif has_cores:
-        yield Choice("adapter.kind", "lora", "The start's cores continue as the factors that they amount to.")
+    """Choose cores and a sparse exchange where they are measured or asked for. A run with a start needs its cores."""
+    recipe = draft.recipe
+    has_cores = recipe.adapter.kind == "cores"
+    is_asked = has_cores and "adapter.kind" in facts.context.keys
+    can_start = not recipe.adapter.start or (has_cores and _keeps_bases(facts))
+    if not (is_asked or (can_start and _suits_cores(facts, draft))):
+        if has_cores:
+            yield Choice(
+                "adapter.kind", "lora", "The start's cores continue as the factors that they amount to."
+            )
+        return
+    if not recipe.adapter.start:
+        shape = select_parts("text", "cores")
+        yield from shape
+        yield Choice(
+            "adapter.alpha", SCALE * draft.apply(shape).recipe.adapter.rank, "Cores keep LoRA's scale."
+        )
+    if recipe.has_whitened_steps:
+        yield from select_parts("text", "momentum")
+        if recipe.gossips and recipe.exchange.rule.name == "epidemic":
+            yield from select_parts("text", "sparse")
 
 
 def _suits_cores(facts: Facts, draft: Draft) -> bool:

@@ -50,10 +50,17 @@ def choose_optimizer(facts: Facts, draft: Draft) -> Iterator[Choice]:
     if not uses_own_loop(recipe):
         return
     choices = select_parts("text", "whitened")
-    if recipe.gossips and recipe.exchange.rule.name == "epidemic":
+    has_cores = (
+        recipe.adapter.kind == "cores" and "adapter.kind" in facts.context.keys
+    )  # any exchange suits them
+    if recipe.gossips and recipe.exchange.rule.name == "epidemic" and not has_cores:
         choices += select_parts("text", "signs")
     whitened = draft.apply(choices)
-    if recipe.has_whitened_steps:
+    if recipe.has_whitened_steps or (
+        has_cores
+        and not recipe.privacy.epsilon
+        and not whitened.departs("learner.optimizer", "learner.beta2")
+    ):
         if whitened.departs("exchange.selection"):
             choices = select_parts("text", "whitened")
     elif not _suits_whitening(facts, draft) or whitened.departs(

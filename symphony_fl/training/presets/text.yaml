@@ -42,14 +42,18 @@ cores:
   values:
     adapter.kind: cores
     adapter.rank: 64
-    adapter.alpha: 128.0
   reason: Cores average exactly, and their bases keep the noise of a sparse update small.
 
+momentum:
+  when: Whitened steps on cores
+  values:
+    learner.beta1: 0.5
+  reason: Cores learn less with more momentum.
+
 sparse:
-  when: Cores
+  when: Whitened steps on cores, with gossip
   values:
     exchange.selection.name: topk
     exchange.selection.density: 0.05
     exchange.rule.decay: 0.5
-    learner.beta1: 0.5
   reason: This share of the signs learns about as much as all signs of LoRA's factors.
