@@ -20,7 +20,9 @@ from symphony_fl.storage.bases import BASES, read_bases
 
 if TYPE_CHECKING:
     from symphony_fl.learning.model.adapters import Policy
+    from symphony_fl.learning.model.base_model import Base
     from symphony_fl.learning.model.calibration import Row
+    from symphony_fl.learning.prompts.prompt import Prompt
     from symphony_fl.learning.prompts.task_form import TaskForm
 
 logger = logging.getLogger(__name__)
@@ -63,21 +65,32 @@ def _calibrate_once(recipe: Recipe, policy: Policy, form: TaskForm) -> Path:
     )
 
 
+def _invent_pairs(recipe: Recipe, base: Base, form: TaskForm) -> list[tuple[Prompt, str]]:
+    """Return made-up prompts with labels or JSON as their answers, or else the bundled questions with theirs."""
+    from symphony_fl.learning.skills.datasets.made_up import invent_labelled, invent_objects
+
+    seeds = read_seed_questions()
+    rows = next(iter(recipe.tasks.rows), None)
+    if rows is None or not (rows.labels or rows.metric == "json"):
+        return [(form.question(base, text), answer) for _, text, answer in seeds[:CALIBRATION_ROWS]]
+    install_sources(recipe)
+    skill = build_row_skill(recipe, rows)
+    texts = [text for _, text, _ in seeds]
+    if rows.labels:
+        (tasks,) = invent_labelled(skill, texts, 1, CALIBRATION_ROWS)
+    else:
+        tasks = invent_objects(skill, texts[:CALIBRATION_ROWS])
+    return [(form.prompt(base, task), task.answer) for task in tasks]
+
+
 def _list_rows(recipe: Recipe, policy: Policy, form: TaskForm) -> list[Row]:
-    """Return made-up rows with the recipe's labels, or else the bundled questions with their answers."""
-    from symphony_fl.learning.privacy.public_start import invent_labelled
+    """Return the tokens of the calibration's rows, without most of the start that all prompts share."""
     from symphony_fl.learning.prompts.targets import format_target
     from symphony_fl.learning.prompts.task_form import find_reply_end
     from symphony_fl.learning.rl.batches import encoded
 
     base = policy.base
-    seeds = read_seed_questions()
-    pairs = [(form.question(base, text), answer) for _, text, answer in seeds[:CALIBRATION_ROWS]]
-    if recipe.tasks.rows and recipe.tasks.rows[0].labels:
-        install_sources(recipe)
-        skill = build_row_skill(recipe, recipe.tasks.rows[0])
-        (tasks,) = invent_labelled(skill, [text for _, text, _ in seeds], 1, CALIBRATION_ROWS)
-        pairs = [(form.prompt(base, task), task.answer) for task in tasks]
+    pairs = _invent_pairs(recipe, base, form)
     targets = [(prompt, format_target(base.tokenizer, prompt, answer)) for prompt, answer in pairs]
     text = encoded(base.tokenizer, targets, base.device, end_ids=find_reply_end(base, form))
     prompts, answers = (

@@ -71,7 +71,8 @@ def can_prepare_start(recipe: Recipe) -> bool:
 
 def build_public_start(recipe: Recipe) -> PublicStart:
     """Return the teacher of the initial adapter. Its rows are bundled questions in the recipe's template and labels."""
-    from symphony_fl.learning.privacy.public_start import PublicStart, invent_labelled
+    from symphony_fl.learning.privacy.public_start import PublicStart
+    from symphony_fl.learning.skills.datasets.made_up import invent_labelled
 
     skill = build_row_skill(recipe, recipe.tasks.rows[0])
     seeds = read_seed_questions()

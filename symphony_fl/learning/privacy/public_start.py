@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import random
-import re
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
-from itertools import cycle
+from dataclasses import dataclass
 
 from symphony_fl.learning.model.base_model import Base
 from symphony_fl.learning.privacy.factors import select_factors, train_only
@@ -16,7 +13,6 @@ from symphony_fl.learning.prompts.task_form import TaskForm, find_reply_end
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
 from symphony_fl.learning.skills import Task
-from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 
 
 @dataclass(frozen=True)
@@ -49,20 +45,3 @@ class PublicStart:
                 rows = [(form.prompt(base, task), task.answer) for task in gradient.readable(batch, Meter())]
                 if pairs := [(prompt, format_target(base.tokenizer, prompt, text)) for prompt, text in rows]:
                     gradient.imitate(pairs, find_reply_end(base, form))
-
-
-def invent_labelled(skill: PromptAnswer, texts: Sequence[str], steps: int, size: int) -> list[list[Task]]:
-    """Return batches of unrelated `texts` that each hide the words of their label.
-
-    They teach a model to answer with a label, and to go by its meaning.
-    """
-    rng = random.Random(0)
-    labels = cycle(skill.labels)
-
-    def invent(label: str) -> Task:
-        words = rng.choice(texts).rstrip("?").split()
-        for word in re.sub(r"(?<=[a-z])(?=[A-Z])|[_/.-]", " ", label).lower().split():
-            words.insert(rng.randint(0, len(words)), word)
-        return replace(skill.request(" ".join(words)), answer=label)
-
-    return [[invent(next(labels)) for _ in range(size)] for _ in range(steps)]

@@ -45,7 +45,8 @@ def choose_cores(facts: Facts, draft: Draft) -> Iterator[Choice]:
 
 def _suits_cores(facts: Facts, draft: Draft) -> bool:
     recipe = draft.recipe
-    if not (facts.rows.labels and recipe.has_whitened_steps and recipe.gossips) or recipe.learner.prompts:
+    is_measured = bool(facts.rows.labels) or facts.rows.metric == "json"
+    if not (is_measured and recipe.has_whitened_steps and recipe.gossips) or recipe.learner.prompts:
         return False
     if recipe.exchange.rule.name != "epidemic" or facts.context.keys.intersection(_USER_OPTIONS):
         return False
@@ -58,8 +59,10 @@ def _suits_cores(facts: Facts, draft: Draft) -> bool:
 
 
 def _keeps_bases(facts: Facts) -> bool:
-    """Return whether every agent gets the start's bases. A device that is new to the run calibrates its own."""
+    """Return whether the start's bases suit the task and reach all agents. A new device calibrates its own."""
     earlier = facts.context.earlier
     rows = facts.rows
-    is_same = earlier is not None and (earlier.labels, earlier.template) == (rows.labels, rows.template)
+    if earlier is None or earlier.metric != rows.metric:
+        return False
+    is_same = (earlier.labels, earlier.template) == (rows.labels, rows.template)
     return not facts.on_devices or (is_same and "tasks.system" not in facts.context.keys)
