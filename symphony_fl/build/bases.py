@@ -53,11 +53,12 @@ def _calibrate_once(recipe: Recipe, policy: Policy, form: TaskForm) -> Path:
     from symphony_fl.learning.model.threads import one_thread
 
     rows = _list_rows(recipe, policy, form)
+    rank, width = policy.layout.shapes[0]
 
     def build(folder: Path) -> None:
         logger.info("calibrating the bases on %d rows; caching them in %s", len(rows), folder.parent)
         with one_thread():
-            calibrate_bases(policy.build_probe(), policy.layout.shapes[0][0], rows).save(folder)
+            calibrate_bases(policy.build_probe(), rank, width, rows).save(folder)
 
     inputs = [VERSION, policy.base.digest.hex(), policy.base.precision, policy.layout.digest.hex(), rows]
     return build_once(

@@ -36,7 +36,7 @@ class AdapterOptions(Options):
     kind: Literal["lora", "lora_fa", "lora_sb", "cores"] = option(
         "lora",
         "lora: both factors; lora_fa: B alone, A is drawn from the seed; lora_sb: an r x r core between the weights' "
-        "singular vectors; cores: such a core between bases that are calibrated on bundled text in the run's prompt",
+        "singular vectors; cores: an r x 2.5 r core between bases that are calibrated on bundled text",
     )
     rank: int = option(8, "rank r of the adapter", low=1, high=1024)
     ranks: list[int] = option(

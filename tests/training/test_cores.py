@@ -10,15 +10,15 @@ from random_models import save_random_model
 from safetensors.numpy import load_file
 
 from symphony_fl.build.checks import check_recipe
-from symphony_fl.build.learners import recipe_policy, recipe_start
+from symphony_fl.build.components import held_out_tasks
+from symphony_fl.build.learners import grpo_settings, recipe_policy, recipe_start
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.learning.model.model_cache import models_folder
-from symphony_fl.metrics.history import History
+from symphony_fl.learning.rl.supervised import measure_loss
 from symphony_fl.serving.export import export, export_checkpoint
 from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.serving.teaching import teaching_of
 from symphony_fl.storage.bases import BASES, CORES, read_checksum
-from symphony_fl.training.adjustments import cores
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 WEIGHTS = "adapter_model.safetensors"
@@ -26,7 +26,7 @@ WEIGHTS = "adapter_model.safetensors"
 
 @pytest.fixture(scope="module")
 def wide_model(tmp_path_factory):
-    sizes = {"hidden_size": cores.MIN_HIDDEN, "intermediate_size": 64, "num_hidden_layers": 1}
+    sizes = {"hidden_size": 160, "intermediate_size": 160, "num_hidden_layers": 1}
     folder = tmp_path_factory.mktemp("wide")
     return str(save_random_model(folder, "llama", max_position_embeddings=512, **sizes))
 
@@ -49,7 +49,7 @@ def plan_wide(wide_model, write_tickets, tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("override", "kind", "density"),
     [
-        ("seed=1", "cores", 0.05),
+        ("seed=1", "cores", 0.033),
         ("adapter.kind=cores adapter.rank=16 exchange.selection.density=0.2", "cores", 0.2),
         ("adapter.kind=cores strategy=fedavg", "cores", 1),
         ("adapter.kind=cores exchange.rule=tree", "cores", 0.5),
@@ -70,13 +70,15 @@ def test_a_run_learns_exports_plain_lora_and_continues(plan_wide, tmp_path):
     first = tmp_path / "first"
     result = play(plan_wide("agents=2", "rounds=3"), first)
     assert len(set(result["adapter_digests"].values())) == 1 and result["refused"] == {}
-    losses = [event.metrics["supervised/loss"] for event in History(first / "history.jsonl").events("train")]
-    assert losses[-1] < losses[0]
     home = first / "agents/0000"
     for cached in models_folder().glob("bases-*/"):  # from here on, the run's own copy must do
         shutil.rmtree(cached)
 
     run = FinishedRun(first)
+    policy, tasks, settings = run.policy(run.agents[0]), held_out_tasks(run.recipe), grpo_settings(run.recipe)
+    trained, _ = measure_loss(policy, settings, tasks)
+    with policy.without_adapter():
+        assert trained < 0.99 * measure_loss(policy, settings, tasks)[0]
     export(run, run.agents[0], tmp_path / "finished", last=True)
     export_checkpoint(first, 0, tmp_path / "checkpoint", last=True)
     finished, checkpoint = (load_file(tmp_path / name / WEIGHTS) for name in ("finished", "checkpoint"))
@@ -84,7 +86,7 @@ def test_a_run_learns_exports_plain_lora_and_continues(plan_wide, tmp_path):
     assert not (tmp_path / "finished" / CORES).exists() and not (tmp_path / "checkpoint" / CORES).exists()
 
     recipe = plan_wide("agents=2", "rounds=1", start=str(first))
-    assert (recipe.adapter.kind, recipe.density) == ("cores", 0.05)
+    assert (recipe.adapter.kind, recipe.density) == ("cores", 0.033)
     policy = recipe_policy(recipe)
     policy.set(recipe_start(recipe, policy)[0])
     policy.save(tmp_path / "start")

@@ -7,7 +7,7 @@ W + (alpha / r) B A with A [r, in] and B [out, r]. Kinds:
 - `lora_fa`: A is drawn from the run's seed and frozen, and only B is trained and exchanged. Averaging B then
   averages the product exactly (Zhang et al., "LoRA-FA", 2023; Sun et al., "FFA-LoRA", ICLR 2024).
 - `lora_sb`: an r x r core between frozen bases of W's dominant singular subspaces (`core_adapter.py`).
-- `cores`: the same between calibrated bases (`calibration.py`), which `load_bases` installs.
+- `cores`: a wider core between calibrated bases (`calibration.py`), which `load_bases` installs.
 
 The adapter is float32 for any dtype of the base. Its parameters are views into one flat tensor, so reading or
 replacing an adapter is one copy.
@@ -42,6 +42,7 @@ from symphony_fl.learning.model.layer_adapters import (
     layer_adapters,
     named_parameters,
     save_adapters,
+    save_factors,
 )
 from symphony_fl.learning.model.llama_forward import Llama, read_prefix
 from symphony_fl.learning.model.model_check import ALL_LINEAR, check_adapter
@@ -278,6 +279,8 @@ class Policy:
         if self._adapters is None:
             self.model.active_peft_config.revision = self.base.revision or None
             self.model.save_pretrained(folder)
+            if self.kind == "cores":  # peft writes factors as wide as the cores
+                save_factors(self._get_layer_adapters(), folder)
         else:
             save_adapters(self._adapters, self._settings, self.base.source, folder, self.base.revision)
         write_base_record(folder, self.base.digest, self.base.precision)
@@ -322,18 +325,18 @@ class Policy:
         """Return each layer's V and U, under the names of LoRA's A and B."""
         names = {parameter: name for name, parameter in self._frozen.items()}
         bases: dict[str, torch.Tensor] = {}
-        for adapter in self._list_layer_adapters():
+        for adapter in self._get_layer_adapters().values():
             assert isinstance(adapter.b, CoredB)
             name = names[cast(torch.nn.Parameter, adapter.a.weight)]
             bases |= {name: adapter.a.weight, name.replace(".lora_A.", ".lora_B."): adapter.b.basis}
         return bases
 
-    def _list_layer_adapters(self) -> list[LayerAdapter]:
+    def _get_layer_adapters(self) -> dict[str, LayerAdapter]:
         if self._adapters is not None:
-            return list(self._adapters.values())
-        from symphony_fl.learning.model.modules.peft_adapters import list_layer_adapters
+            return self._adapters
+        from symphony_fl.learning.model.modules.peft_adapters import get_layer_adapters
 
-        return list_layer_adapters(self.model)
+        return get_layer_adapters(self.model)
 
     def initial(self, seed: int) -> np.ndarray:
         """Return a run's initial adapter, float32 [P]: B = 0, A ~ U(-1/sqrt(in), 1/sqrt(in)), R = 0.

@@ -7,7 +7,7 @@ steps and the noise of a sparse update have about the same effect along all of t
 Every operation is smooth in the model's outputs. Processors that round differently get nearly the same bases, which
 their fingerprints confirm.
 
-Shapes: N tokens, D inputs or outputs of a layer, L columns of a sketch, K rank.
+Shapes: N tokens, D inputs or outputs of a layer, L columns of a sketch, K directions of a basis.
 """
 
 from __future__ import annotations
@@ -21,7 +21,6 @@ from torch.nn.functional import cross_entropy, normalize
 
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.core_adapter import singular_bases
-from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.model.tokenizer import left_padded
 from symphony_fl.storage.bases import Bases
 
@@ -31,7 +30,7 @@ type Row = tuple[Sequence[int], Sequence[int]]
 BATCH_ROWS = 8
 OVERSAMPLING = 3
 RIDGE = 1e-4  # of the mean eigenvalue, which bounds the effect of rounding
-CORE_GAIN = 32.0  # of U, so that cores take the learning rates of LoRA's factors
+CORE_GAIN = 22.0  # of V, so that cores take the learning rates of LoRA's factors
 FINGERPRINT_BITS = 32
 
 
@@ -63,18 +62,14 @@ class Sketch:
         return basis_DK.float()
 
 
-def calibrate_bases(observed: Policy, rank: int, rows: Sequence[Row]) -> Bases:
-    """Return the bases of the layers of `observed`, from `Policy.build_probe`. Raises ModelError for experts."""
+def calibrate_bases(observed: Policy, rank: int, width: int, rows: Sequence[Row]) -> Bases:
+    """Return the bases of cores [rank, width] for the layers of `observed`, which is from `Policy.build_probe`."""
     factors = dict(zip(observed.layout.names, observed.parameters(), strict=True))
-    if len(observed.list_unrouted_factors()) < len(factors):
-        raise ModelError("adapter.kind = 'cores': cannot calibrate a mixture's experts; use 'lora_sb'")
     partners = {
         b: factors[name.replace(".lora_B.", ".lora_A.")] for name, b in factors.items() if ".lora_B." in name
     }
-    sketches = {
-        factor: Sketch(factor.shape[0 if factor in partners else 1], rank, factor.device)
-        for factor in factors.values()
-    }
+    sketches = {b: Sketch(len(b), rank, b.device) for b in partners}
+    sketches |= {a: Sketch(a.shape[1], width, a.device) for a in partners.values()}
     inputs: dict[torch.Tensor, torch.Tensor] = {}
 
     def observe(factor: torch.Tensor, vectors: torch.Tensor) -> None:
@@ -95,7 +90,7 @@ def calibrate_bases(observed: Policy, rank: int, rows: Sequence[Row]) -> Bases:
     arrays = {}
     for name, factor in factors.items():
         basis_DK = sketches.pop(factor).compute_basis()
-        arrays[name] = (CORE_GAIN * basis_DK if factor in partners else basis_DK.T).contiguous().numpy()
+        arrays[name] = (basis_DK if factor in partners else CORE_GAIN * basis_DK.T).contiguous().numpy()
     return Bases(
         {name: one.astype(np.float16) for name, one in arrays.items()},
         compute_fingerprint([*arrays.values()]),

@@ -1,9 +1,9 @@
-"""Adapters whose only trained part is an r x r core between frozen bases: `cores` and `lora_sb`.
+"""Adapters whose only trained part is a core between frozen bases: `cores` and `lora_sb`.
 
-W becomes W + (alpha / r) U R V with U [out, r], V [r, in], and R [r, r] trained from zero. U and V are the same on
-every agent, so averaging R averages the product exactly, and an update has r^2 parameters per layer of any size.
+W becomes W + (alpha / r) U R V with U [out, r], V [w, in], and R [r, w] trained from zero. U and V are the same on
+every agent, so averaging R averages the product exactly, and an update has r w parameters per layer of any size.
 
-`cores` takes its bases from `calibration.py`. Those of `lora_sb` span the dominant singular subspaces of W, after
+`cores` takes its bases from `calibration.py`. Those of `lora_sb` span W's dominant singular subspaces, with w = r:
 Balazy et al., "LoRA-XS: Low-Rank Adaptation with Extremely Small Number of Parameters", arXiv 2405.17604.
 Departures: the singular values are left out of the bases, so that one learning rate means the same in every
 layer; R starts at exactly zero; and the bases come from a few steps of orthogonal iteration from a seeded start
@@ -28,19 +28,19 @@ _STREAM = 0x53  # separates the bases' random stream from others drawn from the 
 class CoredB(torch.nn.Module):
     """A replacement for LoRA's B: x -> U R x, with U the frozen buffer ``basis`` and R the parameter ``core``."""
 
-    def __init__(self, out_features: int, rank: int, device: torch.device) -> None:
+    def __init__(self, out_features: int, rank: int, device: torch.device, width: int = 0) -> None:
         super().__init__()
-        self.core = torch.nn.Parameter(torch.zeros(rank, rank, dtype=torch.float32, device=device))
+        self.core = torch.nn.Parameter(torch.zeros(rank, width or rank, dtype=torch.float32, device=device))
         self.basis = torch.nn.Buffer(torch.zeros(out_features, rank, dtype=torch.float32, device=device))
         self.bias = None
 
     @property
     def weight(self) -> torch.Tensor:
-        """The equivalent LoRA B [out, r], for merging and for saving as an ordinary LoRA adapter."""
+        """The equivalent LoRA B [out, w], for merging and for saving as an ordinary LoRA adapter."""
         return self.basis @ self.core
 
     def forward(self, x: torch.Tensor) -> torch.Tensor:
-        """Map LoRA A's output [..., rank] through the core and then the basis, to [..., out_features]."""
+        """Map LoRA A's output [..., w] through the core and then the basis, to [..., out_features]."""
         return linear(linear(x, self.core), self.basis)
 
     def draw_bases(self, weight: torch.Tensor, a: torch.nn.Linear, seed: int) -> None:
@@ -79,11 +79,11 @@ class CoredExperts(CoredB):
             a.weight.copy_(torch.cat([v.float() for _, v in pairs]))
 
 
-def check_core(layer: str, rows: int, columns: int, rank: int) -> None:
-    """Reject a rank above the weight's smaller dimension, because the surplus parameters would never train."""
-    if rank > min(rows, columns):
+def check_core(layer: str, rows: int, columns: int, rank: int, width: int) -> None:
+    """Reject a core that exceeds a side of the weight, because the surplus parameters would never train."""
+    if rank > rows or width > columns:
         raise ModelError(
-            f"adapter.rank = {rank}: must be at most {min(rows, columns)} for a core on {layer}, "
+            f"adapter.rank = {rank}: must be at most {min(rows, columns * rank // width)} for a core on {layer}, "
             f"which is {rows} x {columns}; or leave the layer out of adapter.targets"
         )
 

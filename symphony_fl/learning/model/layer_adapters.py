@@ -17,7 +17,7 @@ from symphony_fl.learning.model.core_adapter import CoredB, check_core
 from symphony_fl.learning.model.layer_names import find_layer, list_layer_numbers
 from symphony_fl.learning.model.llama_forward import Factors
 from symphony_fl.learning.model.llama_weights import LlamaWeights
-from symphony_fl.learning.model.model_check import ALL_LINEAR, CORED_KINDS
+from symphony_fl.learning.model.model_check import ALL_LINEAR, CORE_ASPECT, CORED_KINDS
 from symphony_fl.learning.model.model_metadata import PROJECTIONS
 
 _PREFIX = "base_model.model."  # prefix of peft's saved parameter names
@@ -39,6 +39,11 @@ class AdapterSettings:
         """The scaling factor of B A."""
         return self.alpha / self.rank
 
+    @property
+    def width(self) -> int:
+        """The outputs of a layer's first module: A, or a core's basis V."""
+        return int(CORE_ASPECT * self.rank) if self.kind == "cores" else self.rank
+
 
 @dataclass(frozen=True)
 class LayerAdapter:
@@ -46,6 +51,12 @@ class LayerAdapter:
 
     a: torch.nn.Linear
     b: torch.nn.Linear | CoredB
+
+    def compute_factors(self) -> tuple[torch.Tensor, torch.Tensor]:
+        """Return LoRA's A [r, in] and B [out, r]. A wide core joins A, which keeps the rank low."""
+        if isinstance(self.b, CoredB) and len(self.b.core) < self.a.out_features:
+            return self.b.core @ self.a.weight, self.b.basis
+        return self.a.weight, self.b.weight
 
     def named_parameters(self) -> list[tuple[str, torch.nn.Parameter]]:
         """Return the parameters with their names relative to the layer."""
@@ -70,12 +81,14 @@ def layer_adapters(weights: LlamaWeights, settings: AdapterSettings) -> dict[str
         if name.rpartition(".")[2] in targets and find_layer(name) in layers:
             rows, columns = weights.tensors[f"{name}.weight"].shape
             if settings.kind in CORED_KINDS:
-                check_core(name, rows, columns, settings.rank)
+                check_core(name, rows, columns, settings.rank, settings.width)
             b = torch.nn.Linear(settings.rank, rows, bias=False)
             torch.nn.init.zeros_(b.weight)
             adapters[name] = LayerAdapter(
-                torch.nn.Linear(columns, settings.rank, bias=False),
-                CoredB(rows, settings.rank, b.weight.device) if settings.kind in CORED_KINDS else b,
+                torch.nn.Linear(columns, settings.width, bias=False),
+                CoredB(rows, settings.rank, b.weight.device, settings.width)
+                if settings.kind in CORED_KINDS
+                else b,
             )
     return adapters
 
@@ -91,10 +104,7 @@ def named_parameters(adapters: Mapping[str, LayerAdapter]) -> list[tuple[str, to
 
 def factors(adapters: Mapping[str, LayerAdapter], settings: AdapterSettings) -> dict[str, Factors]:
     """Return each layer's factors for the plain forward pass."""
-    return {
-        layer: Factors(adapter.a.weight, adapter.b.weight, settings.scale)
-        for layer, adapter in adapters.items()
-    }
+    return {layer: Factors(*adapter.compute_factors(), settings.scale) for layer, adapter in adapters.items()}
 
 
 def draw_bases(layers: Iterable[tuple[torch.Tensor, LayerAdapter]], seed: int) -> None:
@@ -102,6 +112,16 @@ def draw_bases(layers: Iterable[tuple[torch.Tensor, LayerAdapter]], seed: int) -
     for weight, adapter in layers:
         assert isinstance(adapter.b, CoredB)
         adapter.b.draw_bases(weight, adapter.a, seed)
+
+
+def save_factors(adapters: Mapping[str, LayerAdapter], folder: Path) -> None:
+    """Write the weights of a peft LoRA adapter."""
+    tensors = {
+        f"{_PREFIX}{layer}.{part}.weight": factor.detach().cpu().contiguous()
+        for layer, adapter in adapters.items()
+        for part, factor in zip(("lora_A", "lora_B"), adapter.compute_factors(), strict=True)
+    }
+    save_file(tensors, folder / "adapter_model.safetensors", metadata={"format": "pt"})
 
 
 def save_adapters(
@@ -113,11 +133,7 @@ def save_adapters(
 ) -> None:
     """Save the factors and their configuration as an ordinary peft LoRA adapter."""
     folder.mkdir(parents=True, exist_ok=True)
-    tensors = {}
-    for layer, adapter in adapters.items():
-        tensors[f"{_PREFIX}{layer}.lora_A.weight"] = adapter.a.weight.detach().contiguous()
-        tensors[f"{_PREFIX}{layer}.lora_B.weight"] = adapter.b.weight.detach().contiguous()
-    save_file(tensors, folder / "adapter_model.safetensors", metadata={"format": "pt"})
+    save_factors(adapters, folder)
     config = {
         "base_model_name_or_path": base,
         "bias": "none",

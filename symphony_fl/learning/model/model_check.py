@@ -15,6 +15,7 @@ QUANTIZATIONS = ("none", "nf4")
 DTYPES = ("float32", "bfloat16", "float16")
 KINDS = ("lora", "lora_fa", "lora_sb", "cores")
 CORED_KINDS = ("lora_sb", "cores")
+CORE_ASPECT = 2.5  # inputs of one of `cores` per output; a layer needs more directions to read than to write
 ALL_LINEAR = "all-linear"
 _SCALES = (1e-4, 1e4)  # bounds of alpha / r; far beyond them nothing is learnt, or float32 overflows
 

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from symphony_fl.build.model_size import read_model_shape
+from symphony_fl.config.options import Recipe
+from symphony_fl.learning.model.model_check import CORE_ASPECT
+from symphony_fl.learning.model.model_metadata import read_model_metadata
 from symphony_fl.training.choices import Choice
 from symphony_fl.training.draft import Draft
 from symphony_fl.training.facts import Facts
 from symphony_fl.training.presets import select_parts
 
 SCALE = 2.0  # alpha over the rank
-MIN_HIDDEN = 256  # below which a core is most of a layer
-MIN_CACHE_WIDTH = 128  # twice the rank, for the keys and the values
 _USER_OPTIONS = (
     *("adapter.kind", "adapter.rank", "adapter.ranks", "adapter.alpha", "adapter.targets"),
-    *("learner.optimizer", "exchange.selection", "exchange.codec"),
+    "learner.optimizer",
 )
 
 
@@ -33,6 +33,8 @@ def choose_cores(facts: Facts, draft: Draft) -> Iterator[Choice]:
         return
     if not recipe.adapter.start:
         shape = select_parts("text", "cores")
+        if _fits_model(draft.apply(targeted := [*shape, *select_parts("text", "modules")]).recipe):
+            shape = targeted
         yield from shape
         yield Choice(
             "adapter.alpha", SCALE * draft.apply(shape).recipe.adapter.rank, "Cores keep LoRA's scale."
@@ -41,6 +43,8 @@ def choose_cores(facts: Facts, draft: Draft) -> Iterator[Choice]:
         yield from select_parts("text", "momentum")
         if recipe.gossips and recipe.exchange.rule.name == "epidemic":
             yield from select_parts("text", "sparse")
+            if not _sets_exchange(facts, "rule", "selection", "codec"):
+                yield from select_parts("text", "outer_step")
 
 
 def _suits_cores(facts: Facts, draft: Draft) -> bool:
@@ -50,12 +54,34 @@ def _suits_cores(facts: Facts, draft: Draft) -> bool:
         return False
     if recipe.exchange.rule.name != "epidemic" or facts.context.keys.intersection(_USER_OPTIONS):
         return False
-    if any(key.startswith(("exchange.selection.", "exchange.codec.")) for key in facts.context.keys):
+    if _sets_exchange(facts, "selection", "codec"):
         return False
     if (recipe.model.dtype, recipe.model.quantization) != ("float32", "none"):  # others round too differently
         return False
-    shape = read_model_shape(recipe)
-    return shape is not None and shape.hidden >= MIN_HIDDEN and shape.cache_width >= MIN_CACHE_WIDTH
+    return bool(recipe.adapter.start) or _fits_model(
+        draft.apply(select_parts("text", "cores", "modules")).recipe
+    )
+
+
+def _sets_exchange(facts: Facts, *parts: str) -> bool:
+    """Return whether the user has set one of these components of the exchange, or one of their options."""
+    return any(f"{key}.".startswith(f"exchange.{part}.") for key in facts.context.keys for part in parts)
+
+
+def _fits_model(recipe: Recipe) -> bool:
+    """Return whether the model has layers of all the adapter's targets, and each is larger than a core."""
+    metadata = read_model_metadata(recipe.model.name, recipe.model.revision)
+    rank = recipe.adapter.rank
+    shapes = metadata.shapes if metadata else {}
+    found = [
+        [shapes[name] for name in shapes if name.endswith(f".{target}.weight")]
+        for target in recipe.adapter.targets
+    ]
+    return all(found) and all(
+        len(shape) == 2 and shape[0] >= rank and shape[1] >= CORE_ASPECT * rank
+        for own in found
+        for shape in own
+    )
 
 
 def _keeps_bases(facts: Facts) -> bool:

@@ -93,9 +93,8 @@ def _suits_whitening(facts: Facts, draft: Draft) -> bool:
     adapter = recipe.adapter
     if recipe.tasks.thinking or facts.has_other_models or _has_experts(facts):
         return False
-    if adapter.kind not in ("lora", "cores") or adapter.targets != ["all-linear"]:
-        return False
-    if adapter.start and not adapter.layers and adapter.kind == "lora":
+    is_usual = adapter.targets == ["all-linear"] and bool(adapter.layers or not adapter.start)
+    if adapter.kind != "cores" and not (adapter.kind == "lora" and is_usual):
         return False
     if recipe.strategy.name == "async_gossip" or (recipe.gossips and recipe.exchange.rule.name != "epidemic"):
         return False

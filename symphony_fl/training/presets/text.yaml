@@ -44,16 +44,29 @@ cores:
     adapter.rank: 64
   reason: Cores average exactly, and their bases keep the noise of a sparse update small.
 
+modules:
+  when: Cores, if the model has such layers
+  values:
+    adapter.targets: [v_proj, o_proj, gate_proj, up_proj, down_proj]
+  reason: The bytes of queries and keys gain more in the other layers.
+
 momentum:
   when: Whitened steps on cores
   values:
-    learner.beta1: 0.5
+    learner.beta1: 0.2
   reason: Cores learn less with more momentum.
 
 sparse:
   when: Whitened steps on cores, with gossip
   values:
     exchange.selection.name: topk
-    exchange.selection.density: 0.05
-    exchange.rule.decay: 0.5
+    exchange.selection.density: 0.033
   reason: This share of the signs learns about as much as all signs of LoRA's factors.
+
+outer_step:
+  when: The same, unless you set an option of the rule, the selection or the codec
+  values:
+    exchange.rule.match_rate: false
+    exchange.rule.eta: 3.3
+    exchange.rule.decay: 0.2
+  reason: The mean of the agents' steps is less noisy than each, so it can be longer.

@@ -3,16 +3,18 @@
 import numpy as np
 import pytest
 import torch
+from peft import PeftModel
 from random_models import save_random_model
 
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import load_base
 from symphony_fl.learning.model.calibration import Sketch, calibrate_bases
 from symphony_fl.learning.model.model_check import ModelError
+from symphony_fl.learning.model.modules.peft_adapters import share_weights
 from symphony_fl.storage.bases import BASES
 from symphony_fl.storage.folders import FolderError
 
-RANK = 4
+RANK, WIDTH = 4, 10
 
 
 def draw_rows(seed):
@@ -23,7 +25,7 @@ def draw_rows(seed):
 def calibrate(base, seed=0, **options):
     probe = Policy(base, rank=1, alpha=1.0, **options)
     probe.set(probe.initial(0))
-    return calibrate_bases(probe, RANK, draw_rows(seed))
+    return calibrate_bases(probe, RANK, WIDTH, draw_rows(seed))
 
 
 @pytest.fixture(scope="module")
@@ -61,7 +63,16 @@ def test_a_core_acts_between_its_bases(base, tmp_path, plain):
     name = "base_model.model.model.layers.1.mlp.up_proj"
     v, u = (bases.arrays[f"{name}.lora_{side}.weight"].astype(np.float32) for side in "AB")
     change = policy.model.get_submodule(name).get_delta_weight("default").detach()
-    np.testing.assert_allclose(change, 2 * u @ np.ones((RANK, RANK)) @ v, atol=1e-4)
+    np.testing.assert_allclose(change, 2 * u @ np.ones((RANK, WIDTH)) @ v, atol=1e-4)
+    policy.save(tmp_path / "adapter")
+    loaded = PeftModel.from_pretrained(share_weights(base.model), tmp_path / "adapter")
+    assert loaded.active_peft_config.r == RANK
+    ids = torch.tensor([[3, 4, 5]])
+    forward = policy.forward(train=False)
+    logits = forward.logits(
+        ids, torch.ones_like(ids), torch.arange(3)[None], forward.new_cache(), last_only=False
+    )
+    torch.testing.assert_close(loaded(ids).logits, logits.detach(), rtol=1e-3, atol=1e-3)
 
 
 def test_damaged_or_foreign_bases_are_named(base, tmp_path):
@@ -77,4 +88,4 @@ def test_damaged_or_foreign_bases_are_named(base, tmp_path):
 
 def test_experts_are_rejected(tmp_path):
     with pytest.raises(ModelError, match="lora_sb"):
-        calibrate(load_base(str(save_random_model(tmp_path, "mixtral"))))
+        Policy(load_base(str(save_random_model(tmp_path, "mixtral"))), kind="cores", rank=1, alpha=1.0)

@@ -64,20 +64,27 @@ def attach(model: PreTrainedModel, settings: AdapterSettings) -> PeftModel:
     check_targets(bare, targets, named)
     if settings.kind in CORED_KINDS:
         for name, layer in layers.items():
-            layer.lora_B[_ADAPTER] = _build_core(name, layer)
+            _install_core(name, layer, settings)
     return peft_model
 
 
-def _build_core(name: str, layer: LoraLayer) -> CoredB:
-    """Build the core that replaces a layer's B."""
+def _install_core(name: str, layer: LoraLayer, settings: AdapterSettings) -> None:
+    """Replace a layer's B by a core, and widen its A to the core's inputs. Raises ModelError."""
     a = layer.lora_A[_ADAPTER]
     b = layer.lora_B[_ADAPTER]
+    device = b.weight.device
     experts = layer.num_experts if isinstance(layer, ParamWrapper) else 1
     rank = a.out_features // experts
-    check_core(name, b.out_features, a.in_features, rank)
+    width = settings.width if settings.kind == "cores" else rank
+    check_core(name, b.out_features, a.in_features, rank, width)
+    if experts > 1 and settings.kind == "cores":
+        raise ModelError("adapter.kind = 'cores': cannot calibrate a mixture's experts; use 'lora_sb'")
     if experts > 1:
-        return CoredExperts(b.out_features, rank, b.weight.device, experts)
-    return CoredB(b.out_features, rank, b.weight.device)
+        layer.lora_B[_ADAPTER] = CoredExperts(b.out_features, rank, device, experts)
+        return
+    layer.lora_B[_ADAPTER] = CoredB(b.out_features, rank, device, width)
+    if width > rank:
+        layer.lora_A[_ADAPTER] = torch.nn.Linear(a.in_features, width, bias=False, device=device)
 
 
 def install(model: PeftModel, adapters: Mapping[str, LayerAdapter]) -> None:
@@ -88,17 +95,19 @@ def install(model: PeftModel, adapters: Mapping[str, LayerAdapter]) -> None:
         layers[name].lora_B[_ADAPTER] = adapter.b
 
 
-def list_layer_adapters(model: PeftModel) -> list[LayerAdapter]:
-    """Return the factors of each adapted layer."""
-    return [
-        LayerAdapter(layer.lora_A[_ADAPTER], layer.lora_B[_ADAPTER])
-        for layer in _get_lora_layers(model).values()
-    ]
+def get_layer_adapters(model: PeftModel) -> dict[str, LayerAdapter]:
+    """Return the factors of each adapted layer, by its name."""
+    return {
+        name: LayerAdapter(layer.lora_A[_ADAPTER], layer.lora_B[_ADAPTER])
+        for name, layer in _get_lora_layers(model).items()
+    }
 
 
 def adapted_weights(model: PeftModel) -> Iterator[tuple[torch.Tensor, LayerAdapter]]:
     """Iterate over each adapted layer's dequantized weight, [out, in] or [E, out, in], with its adapter."""
-    return zip(map(_get_weight, _get_lora_layers(model).values()), list_layer_adapters(model), strict=True)
+    return zip(
+        map(_get_weight, _get_lora_layers(model).values()), get_layer_adapters(model).values(), strict=True
+    )
 
 
 def _get_weight(layer: LoraLayer) -> torch.Tensor:
