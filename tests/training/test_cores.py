@@ -68,7 +68,7 @@ def test_cores_give_way_to_the_users_options(plan_wide, override, kind, density)
 
 def test_a_run_learns_exports_plain_lora_and_continues(plan_wide, tmp_path):
     first = tmp_path / "first"
-    result = play(plan_wide("agents=2", "rounds=3"), first)
+    result = play(plan_wide("agents=2", "rounds=3", "learner.learning_rate=0.004"), first)
     assert len(set(result["adapter_digests"].values())) == 1 and result["refused"] == {}
     home = first / "agents/0000"
     for cached in models_folder().glob("bases-*/"):  # from here on, the run's own copy must do
