@@ -26,14 +26,21 @@ def compute_margin(values: np.ndarray, clusters: Sequence[int] | Sequence[str] =
 
 
 def describe_difference(scores: Scores, others: Scores, clusters: Sequence[int] = ()) -> str:
-    """Return the mean difference in points on the common seeds, with a 95 % interval over the rows or `clusters`."""
+    """Return the mean difference in points, with a 95 % interval over the rows or `clusters`.
+
+    It uses the common seeds, or all if there are none.
+    """
+    if not (scores and others):
+        return "not measured"
     seeds = sorted(scores.keys() & others.keys())
-    if not seeds:
-        return "no common seed"
-    differences = 100 * np.mean([scores[seed] - others[seed] for seed in seeds], axis=0)
+    ours, theirs = (np.mean([arm[seed] for seed in seeds or arm], axis=0) for arm in (scores, others))
+    differences = 100 * (ours - theirs)
     margin = compute_margin(differences, clusters)
     each = ", ".join(f"{100 * np.mean(scores[seed] - others[seed]):+.1f}" for seed in seeds)
-    return f"{differences.mean():+.1f} ± {margin:.1f}" + (f" (by seed: {each})" if len(seeds) > 1 else "")
+    text = f"{differences.mean():+.1f} ± {margin:.1f}"
+    if not seeds:
+        return f"{text} (other seeds)"
+    return text + (f" (by seed: {each})" if len(seeds) > 1 else "")
 
 
 def print_table(arms: Mapping[str, Scores], reference: str) -> None:

@@ -175,31 +175,31 @@ JOINING = {  # the pooled learner takes the steps of all four agents
     SINGLE: ("agents=1", "tasks.validation=0"),
     POOLED: ("agents=1", "tasks.validation=0", "learner.steps=12"),
 }
+DENSE_SIGNS, DENSE = "dense signs", ("adapter.kind=lora",)
+SKEWED = ("tasks.rows.partition=dirichlet", "tasks.rows.concentration=0.1")
 JOBS = {
-    "snips": Job("Seven labels", "snips", prepare_snips),
-    "snips-granite": Job("Seven labels, Granite-350M", "snips", partial(prepare_granite, prepare_snips)),
+    "snips": Job("Seven labels", "snips", prepare_snips, {DENSE_SIGNS: DENSE}),
+    "snips-granite": Job(
+        "Seven labels, Granite-350M", "snips", partial(prepare_granite, prepare_snips), {DENSE_SIGNS: DENSE}
+    ),
     "banking77": Job(
         "77 labels",
         "banking77",
         prepare_banking,
         JOINING
         | {
-            "skewed labels": ("tasks.rows.partition=dirichlet", "tasks.rows.concentration=0.1"),
-            "16 rounds": ("rounds=16",),
-            "10 rounds": ("rounds=10",),
-            "16 rounds, 1.2% of the signs": (
+            DENSE_SIGNS: DENSE,
+            "skewed labels": SKEWED,
+            "dense signs, skewed labels": (*DENSE, *SKEWED),
+            "dense signs, 16 rounds": (*DENSE, "rounds=16"),
+            "1.2% of LoRA's signs, 16 rounds": (
+                *DENSE,
                 "rounds=16",
                 "learner.optimizer=whitened",
                 "exchange.selection=topk",
                 "exchange.selection.density=0.012",
             ),
-            "16 rounds, rank 1 on 8 layers": (
-                "rounds=16",
-                "adapter.rank=1",
-                "adapter.alpha=6",  # keeps the norm of a step's change
-                "adapter.layers=8",
-            ),
-            "16 rounds of AdamW": (
+            "dense signs, 16 rounds of AdamW": (
                 "rounds=16",
                 "learner.optimizer=adamw",
                 "adapter.layers=10",
@@ -213,7 +213,11 @@ JOBS = {
         "Sentences to JSON",
         "slurp",
         partial(prepare_converted, "slurp"),
-        JOINING | {SINGLE: (*JOINING[SINGLE], "learner.learning_rate=0.0007")},  # see docs/methods.md
+        JOINING
+        | {
+            SINGLE: (*JOINING[SINGLE], "learner.learning_rate=0.0007"),
+            DENSE_SIGNS: DENSE,
+        },  # see docs/methods.md
         alternative=LINEAR_TAGGER,
     ),
     "reading": Job("Facts, by a reward", "xquad-en", prepare_reading, alternative=UNTRAINED),
