@@ -98,7 +98,9 @@ def with_lessons(
         algorithms.append(Pretraining())
     return TaughtLearner(
         learner,
-        PolicyGradient(policy, settings),
+        PolicyGradient(
+            policy, settings, whiten=policy.kind == "cores"
+        ),  # AdamW's steps are too long for them
         _build_schedule(options),
         algorithms,
         partial(open_store, recipe, agent, store),

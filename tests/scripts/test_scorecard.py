@@ -115,7 +115,7 @@ def test_the_recorded_settings_are_the_planned_ones(job, tmp_path, monkeypatch):
     monkeypatch.setattr(
         "symphony_fl.training.adjustments.targets.read_model_shape", lambda _: SimpleNamespace(layers=layers)
     )
-    monkeypatch.setattr("symphony_fl.training.adjustments.cores._fits_model", lambda _: True)
+    monkeypatch.setattr("symphony_fl.training.adjustments.cores._fits_model", lambda _: layers == 30)
     file, rows = STAND_INS[job](tmp_path)
     model = save_chat_model(tmp_path / "model", "smollm2")
     options = [one for one in JOBS[job].options if not one.startswith("cohorts.")]  # here, there is one model
