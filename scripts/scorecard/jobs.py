@@ -178,7 +178,7 @@ JOINING = {  # the pooled learner takes the steps of all four agents
 DENSE_SIGNS, DENSE = "dense signs", ("adapter.kind=lora",)
 SKEWED = ("tasks.rows.partition=dirichlet", "tasks.rows.concentration=0.1")
 JOBS = {
-    "snips": Job("Seven labels", "snips", prepare_snips, {DENSE_SIGNS: DENSE}),
+    "snips": Job("Seven labels", "snips", prepare_snips, {"cores": ("adapter.kind=cores",)}),
     "snips-granite": Job("Seven labels, Granite-350M", "snips", partial(prepare_granite, prepare_snips)),
     "banking77": Job(
         "77 labels",

@@ -33,6 +33,7 @@ def wide_model(tmp_path_factory):
 
 @pytest.fixture
 def plan_wide(wide_model, write_tickets, tmp_path, monkeypatch):
+    monkeypatch.setattr("symphony_fl.training.adjustments.cores.MIN_LABELS", 3)
     monkeypatch.setenv("SYMPHONY_CACHE", str(tmp_path / "cache"))
     tracking = f"tracking.uri={empty_store(tmp_path)}", "tracking.plots=false", "tracking.agents=false"
     data = write_tickets()

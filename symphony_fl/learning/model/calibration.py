@@ -64,7 +64,7 @@ class Sketch:
 
 def calibrate_bases(observed: Policy, rank: int, width: int, rows: Sequence[Row]) -> Bases:
     """Return the bases of cores [rank, width] for the layers of `observed`, which is from `Policy.build_probe`."""
-    factors = dict(zip(observed.layout.names, observed.parameters(), strict=True))
+    factors: dict[str, torch.Tensor] = dict(zip(observed.layout.names, observed.parameters(), strict=True))
     partners = {
         b: factors[name.replace(".lora_B.", ".lora_A.")] for name, b in factors.items() if ".lora_B." in name
     }

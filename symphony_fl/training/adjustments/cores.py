@@ -12,6 +12,7 @@ from symphony_fl.training.draft import Draft
 from symphony_fl.training.facts import Facts
 from symphony_fl.training.presets import select_parts
 
+MIN_LABELS = 21  # on seven labels, cores cost two points
 SCALE = 2.0  # alpha over the rank
 _USER_OPTIONS = (
     *("adapter.kind", "adapter.rank", "adapter.ranks", "adapter.alpha", "adapter.targets"),
@@ -49,7 +50,7 @@ def choose_cores(facts: Facts, draft: Draft) -> Iterator[Choice]:
 
 def _suits_cores(facts: Facts, draft: Draft) -> bool:
     recipe = draft.recipe
-    is_measured = bool(facts.rows.labels) or facts.rows.metric == "json"
+    is_measured = len(facts.rows.labels) >= MIN_LABELS or facts.rows.metric == "json"
     if not (is_measured and recipe.has_whitened_steps and recipe.gossips) or recipe.learner.prompts:
         return False
     if recipe.exchange.rule.name != "epidemic" or facts.context.keys.intersection(_USER_OPTIONS):
