@@ -213,9 +213,9 @@ JOBS = {
         partial(prepare_converted, "slurp"),
         JOINING
         | {
-            SINGLE: (*JOINING[SINGLE], "learner.learning_rate=0.0007"),
+            SINGLE: (*JOINING[SINGLE], "learner.learning_rate=0.0007"),  # see docs/methods.md
             DENSE_SIGNS: DENSE,
-        },  # see docs/methods.md
+        },
         alternative=LINEAR_TAGGER,
     ),
     "reading": Job("Facts, by a reward", "xquad-en", prepare_reading, alternative=UNTRAINED),

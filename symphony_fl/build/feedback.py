@@ -96,11 +96,10 @@ def with_lessons(
     ]
     if options.documents:
         algorithms.append(Pretraining())
+    whiten = policy.kind == "cores"  # their rate is tuned for whitened steps
     return TaughtLearner(
         learner,
-        PolicyGradient(
-            policy, settings, whiten=policy.kind == "cores"
-        ),  # AdamW's steps are too long for them
+        PolicyGradient(policy, settings, whiten=whiten),
         _build_schedule(options),
         algorithms,
         partial(open_store, recipe, agent, store),

@@ -53,6 +53,11 @@ class Facts:
         return self.context.on_devices
 
     @property
+    def asks_for_cores(self) -> bool:
+        """Whether the user has chosen `cores`, which a start may also imply."""
+        return self.asked.adapter.kind == "cores" and "adapter.kind" in self.context.keys
+
+    @property
     def is_supervised(self) -> bool:
         """Whether the run has targets, by default or by the user's choice."""
         return self.teaches or bool(getattr(self.asked.learner, "supervised", 0))

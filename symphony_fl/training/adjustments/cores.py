@@ -15,7 +15,11 @@ from symphony_fl.training.presets import select_parts
 MIN_LABELS = 21  # on seven labels, cores cost two points
 SCALE = 2.0  # alpha over the rank
 _USER_OPTIONS = (
-    *("adapter.kind", "adapter.rank", "adapter.ranks", "adapter.alpha", "adapter.targets"),
+    "adapter.kind",
+    "adapter.rank",
+    "adapter.ranks",
+    "adapter.alpha",
+    "adapter.targets",
     "learner.optimizer",
 )
 
@@ -24,9 +28,8 @@ def choose_cores(facts: Facts, draft: Draft) -> Iterator[Choice]:
     """Choose cores and a sparse exchange where they are measured or asked for. A run with a start needs its cores."""
     recipe = draft.recipe
     has_cores = recipe.adapter.kind == "cores"
-    is_asked = has_cores and "adapter.kind" in facts.context.keys
     can_start = not recipe.adapter.start or (has_cores and _keeps_bases(facts))
-    if not (is_asked or (can_start and _suits_cores(facts, draft))):
+    if not (facts.asks_for_cores or (can_start and _suits_cores(facts, draft))):
         if has_cores:
             yield Choice(
                 "adapter.kind", "lora", "The start's cores continue as the factors that they amount to."

@@ -50,9 +50,7 @@ def choose_optimizer(facts: Facts, draft: Draft) -> Iterator[Choice]:
     if not uses_own_loop(recipe):
         return
     choices = select_parts("text", "whitened")
-    has_cores = (
-        recipe.adapter.kind == "cores" and "adapter.kind" in facts.context.keys
-    )  # any exchange suits them
+    has_cores = facts.asks_for_cores  # any exchange suits them
     if recipe.gossips and recipe.exchange.rule.name == "epidemic" and not has_cores:
         choices += select_parts("text", "signs")
     whitened = draft.apply(choices)
