@@ -61,6 +61,7 @@ DISTINCT_TOKENS = 5  # that each further episode of a group adds
 WRITER_TOKENS = 120  # that the writer reads and writes for a dialogue
 MAX_ROUND_FACTOR = 2  # for a large catalogue
 TOOLS_PER_RUN = 16  # that the default rounds suit
+MIN_STEP_DIALOGUES = 4  # of an agent with a share of the tools
 PREVIEWED = 8  # dialogues per tool
 MAX_PREVIEWED = 200
 PREVIEW_BATCH = 48
@@ -145,7 +146,10 @@ class Tools(Environments):
             choices += select_parts("tools", "held_out")
         if not plan.recipe.open_ended:
             choices += select_parts("text", "decay")
-        factor = min(MAX_ROUND_FACTOR, len(_build_skill(plan.recipe).own_tools) / TOOLS_PER_RUN)
+        skill = _build_skill(plan.recipe)
+        if skill.own_tools != skill.tool_names and "learner.supervised" not in plan.keys:
+            choices += _share_step(ExplainedValues(choices)["learner"], plan.recipe.agents)
+        factor = min(MAX_ROUND_FACTOR, len(skill.own_tools) / TOOLS_PER_RUN)
         if factor > 1:
             choices.append(
                 Choice("rounds", math.ceil(factor * self.rounds), "More tools need more dialogues.")
@@ -311,6 +315,22 @@ TOOLS = Tools()
 
 def _build_skill(recipe: Recipe) -> ToolSkill:
     return cast(ToolSkill, build_row_skill(recipe, recipe.tasks.rows[0]))
+
+
+def _share_step(learner: Values, agents: int) -> list[Choice]:
+    """Divide one learner's step among agents that divide its tools, so that the run takes about as long."""
+    whole = learner["supervised"]
+    share = max(MIN_STEP_DIALOGUES, math.ceil(whole / agents))
+    return [
+        Choice(
+            "learner.supervised", share, "An agent with a share of the tools needs a share of the dialogues."
+        ),
+        Choice(
+            "learner.learning_rate",
+            learner["learning_rate"] * math.sqrt(whole / share),
+            "The mean of the agents' steps is shorter than one step on all their dialogues.",
+        ),
+    ]
 
 
 def _choose_start(plan: PlanContext, tool_format: ToolFormat) -> Values:
