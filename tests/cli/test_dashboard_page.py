@@ -19,6 +19,7 @@ from types import SimpleNamespace
 
 import psutil
 import pytest
+from kill_all import list_survivors
 
 from symphony_fl.cli import compare
 from symphony_fl.cli.main import main
@@ -67,8 +68,7 @@ def test_the_ui_is_up_when_its_address_is_printed_and_ends_with_the_command(
         assert 1 <= len(started) <= 2, "MLflow and its one worker"
         assert main(["dashboard", "--port", port]) == 2, "in use"
         page.send_signal(sign)
-    gone, left = psutil.wait_procs(started, timeout=30)
-    assert gone and not left
+    assert not list_survivors(started)
 
 
 def _has_parameters(database: Path) -> bool:

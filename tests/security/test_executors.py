@@ -18,6 +18,7 @@ import numpy as np
 import psutil
 import pytest
 from deadlines import in_time
+from kill_all import list_survivors
 
 from symphony_fl.learning.executors.sql import Database, SqlError, SqlLimits
 from symphony_fl.learning.skills import SKILLS
@@ -224,7 +225,7 @@ def test_the_worker_dies_with_its_parent_even_while_it_hangs() -> None:
     parent.send_signal(signal.SIGKILL)
     parent.wait()
     parent.stdout.close()
-    assert not psutil.wait_procs([child], timeout=5)[1]
+    assert not list_survivors([child])
 
 
 @pytest.mark.parametrize("hang", [False, True])

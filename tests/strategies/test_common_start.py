@@ -28,8 +28,8 @@ RECIPE = check_recipe(load_recipe("given_tasks", ["agents=3", "tasks.skills=[rev
 def _machines(monkeypatch: pytest.MonkeyPatch, *off: float) -> None:
     """Agent i computes a theta_0 whose entries are all off by ``off[i]``."""
 
-    def another(recipe: Recipe, policy: Policy, agent: int = 0) -> tuple[np.ndarray, bytes]:
-        start, base = recipe_start(recipe, policy, agent)
+    def another(recipe: Recipe, policy: Policy, agent: int, home: Path) -> tuple[np.ndarray, bytes]:
+        start, base = recipe_start(recipe, policy, agent, home)
         start = start + np.float32(off[agent])
         return start, start_base(policy, start) if off[agent] else base
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import time
 from contextlib import suppress
 
 import psutil
@@ -21,4 +22,21 @@ def kill_all(process: subprocess.Popen[bytes] | psutil.Process) -> None:
         psutil.wait_procs([process], timeout=30)
     else:
         process.wait()  # psutil would consume the exit status
-    psutil.wait_procs(children, timeout=30)
+    list_survivors(children)
+
+
+def list_survivors(processes: list[psutil.Process]) -> list[psutil.Process]:
+    """Those that still run after a generous wait. A zombie has ended, whenever its parent collects it."""
+    deadline = time.monotonic() + 30
+    while (alive := list(filter(_is_running, processes))) and time.monotonic() < deadline:
+        time.sleep(0.02)
+    return alive
+
+
+def _is_running(process: psutil.Process) -> bool:
+    with suppress(psutil.NoSuchProcess):
+        # The first thread is a zombie while the others still hold the files and locks.
+        return process.is_running() and (
+            process.status() != psutil.STATUS_ZOMBIE or process.num_threads() > 1
+        )
+    return False
