@@ -5,7 +5,7 @@ Shapes: B rows, T completion tokens, N tokens, H hidden size, V vocabulary.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import torch
@@ -53,33 +53,58 @@ def score_states(
         return score(forward.project(chunk), index)
 
     keep = mask.bool()
-    results = []
-    for chunk in zip(states[keep].split(chunk_tokens), indices[keep].split(chunk_tokens), strict=True):  # type: ignore[no-untyped-call]
-        if not torch.is_grad_enabled():
-            results.append(score_chunk(*chunk))
-        elif forward.trains_head:
-            results.append(checkpoint(score_chunk, *chunk, use_reentrant=False))
-        else:
-            results.append(_EagerGradient.apply(score_chunk, *chunk))  # type: ignore[no-untyped-call]
-    values = torch.cat(results)
+    states, indices = states[keep], indices[keep]
+    if not torch.is_grad_enabled():
+        (values,) = _map_chunks(lambda *chunk: [score_chunk(*chunk)], states, indices, chunk_tokens)
+    elif forward.trains_head:
+        chunks = zip(torch.split(states, chunk_tokens), torch.split(indices, chunk_tokens), strict=True)
+        values = torch.cat([checkpoint(score_chunk, *chunk, use_reentrant=False) for chunk in chunks])
+    else:
+        values = _EagerGradient.apply(score_chunk, states, indices, chunk_tokens)  # type: ignore[no-untyped-call]
     return values.new_zeros(*mask.shape, *values.shape[1:]).index_put((keep,), values)
+
+
+def _map_chunks(
+    function: Callable[[torch.Tensor, torch.Tensor], Sequence[torch.Tensor]],
+    states: torch.Tensor,
+    indices: torch.Tensor,
+    size: int,
+) -> list[torch.Tensor]:
+    """Return the results [N, ...] of a function that takes `size` states and indices at a time.
+
+    They are allocated once. A chunk's own would lie between the freed logits, whose blocks glibc then cannot reuse.
+    """
+    results: list[torch.Tensor] = []
+    for start in range(0, max(1, len(states)), size):
+        rows = slice(start, start + size)
+        parts = function(states[rows], indices[rows])
+        results = results or [part.new_empty(len(states), *part.shape[1:]) for part in parts]
+        for result, part in zip(results, parts, strict=True):
+            result[rows] = part
+    return results
 
 
 class _EagerGradient(torch.autograd.Function):
     """Differentiate at once and drop the logits: a value depends only on its own state, so [N, H] is the Jacobian."""
 
     @staticmethod
-    def forward(ctx: Any, score: Score, states: torch.Tensor, indices: torch.Tensor) -> torch.Tensor:
+    def forward(
+        ctx: Any, score: Score, states: torch.Tensor, indices: torch.Tensor, size: int
+    ) -> torch.Tensor:
         """Return ``score(states, indices)`` [N] for states [N, H], saving only its Jacobian for the backward pass."""
-        # The hooks hide this inner graph from an enclosing checkpoint.
-        with torch.enable_grad(), torch.autograd.graph.saved_tensors_hooks(torch.detach, torch.detach):
-            states = states.detach().requires_grad_()
-            values = score(states, indices)
-            (jacobian,) = torch.autograd.grad(values.sum(), states)
+
+        def differentiate(chunk: torch.Tensor, index: torch.Tensor) -> list[torch.Tensor]:
+            # The hooks hide this inner graph from an enclosing checkpoint.
+            with torch.enable_grad(), torch.autograd.graph.saved_tensors_hooks(torch.detach, torch.detach):
+                chunk = chunk.detach().requires_grad_()
+                values = score(chunk, index)
+                return [values.detach(), *torch.autograd.grad(values.sum(), chunk)]
+
+        values, jacobian = _map_chunks(differentiate, states, indices, size)
         ctx.save_for_backward(jacobian)
-        return values.detach()
+        return values
 
     @staticmethod
-    def backward(ctx: Any, gradient: torch.Tensor) -> tuple[None, torch.Tensor, None]:  # type: ignore[override]
-        """Return (None, the states' gradient [N, H], None) from the values' `gradient` [N]."""
-        return None, gradient.unsqueeze(1) * ctx.saved_tensors[0], None
+    def backward(ctx: Any, gradient: torch.Tensor) -> tuple[None, torch.Tensor, None, None]:  # type: ignore[override]
+        """Return the states' gradient [N, H], in their place among the inputs, from the values' `gradient` [N]."""
+        return None, gradient.unsqueeze(1) * ctx.saved_tensors[0], None, None
