@@ -130,6 +130,7 @@ def _answer_here(kind: str, content: RecordDict, context: Context) -> RecordDict
     Service = _import_service()
     from symphony_fl.build.placement import claim_resources
     from symphony_fl.build.resources import set_local_resources
+    from symphony_fl.launch.agent_warnings import show_agent_warnings
 
     agent_id = _read_node_integer(context, "partition-id")
     if on_device(context):  # never `run-dir`: the author of a run must not choose a folder on this device
@@ -138,8 +139,9 @@ def _answer_here(kind: str, content: RecordDict, context: Context) -> RecordDict
         node = context.node_config.get("home") or closed_folder(symphony_folder()) / "nodes" / str(agent_id)
         return answer_on_node(agent_id, Path(str(node)).expanduser(), context.node_config, kind, content)
     folder = run_folder(str(context.run_config.get("run-dir", "")), context.run_id)
-    set_local_resources(claim_resources(folder))
-    return Service.in_process(agent_id, home_folder(folder, agent_id)).answer(kind, content)
+    with show_agent_warnings():
+        set_local_resources(claim_resources(folder))
+        return Service.in_process(agent_id, home_folder(folder, agent_id)).answer(kind, content)
 
 
 def _read_node_integer(context: Context, key: str, default: int | None = None) -> int:

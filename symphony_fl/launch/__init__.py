@@ -10,6 +10,7 @@ ray_cluster.py      an existing Ray cluster for simulations
 staging.py          a copy of the app for `flwr run`; prebuild.py: downloads and builds the model
 machine.py          a run's machine, commit and command
 progress.py         progress parsed from the log; display.py: its rendering; failure_causes.py: why a run failed
+agent_warnings.py   the warnings of simulated agents, for the terminal
 reachability.py     whether the server and the devices of a network run respond
 resources.py        cores, memory and accelerators divided among simulated agents
 processes.py        forked or spawned workers
