@@ -176,9 +176,10 @@ JOINING = {  # the pooled learner takes the steps of all four agents
     POOLED: ("agents=1", "tasks.validation=0", "learner.steps=12"),
 }
 DENSE_SIGNS, DENSE = "dense signs", ("adapter.kind=lora",)
+CORES = ("adapter.kind=cores",)
 SKEWED = ("tasks.rows.partition=dirichlet", "tasks.rows.concentration=0.1")
 JOBS = {
-    "snips": Job("Seven labels", "snips", prepare_snips, {"cores": ("adapter.kind=cores",)}),
+    "snips": Job("Seven labels", "snips", prepare_snips, {"cores": CORES}),
     "snips-granite": Job("Seven labels, Granite-350M", "snips", partial(prepare_granite, prepare_snips)),
     "banking77": Job(
         "77 labels",
@@ -237,7 +238,7 @@ JOBS = {
         "Questions about several tables",
         "spider",
         prepare_spider,
-        {"isolated": ("strategy=isolated", "tasks.validation=0"), POOLED: JOINING[POOLED]},
+        {"isolated": ("strategy=isolated", "tasks.validation=0"), POOLED: JOINING[POOLED], "cores": CORES},
         alternative=PLAIN_GRANITE,
     ),
     "spider-granite": Job(

@@ -1,6 +1,6 @@
 """The bases of a run that trains `cores`: the agent's own, those of its start, or newly calibrated ones.
 
-The calibration reads only what all members have: the bundled questions, and the recipe's prompt and labels.
+The calibration reads only what all members have: bundled data, and the recipe's prompt and labels.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from symphony_fl.build.components import build_row_skill, install_sources
+from symphony_fl.build.sources import get_source
 from symphony_fl.config.options import Recipe
 from symphony_fl.data.seed_questions import read_seed_questions
 from symphony_fl.learning.model.model_cache import build_once, models_folder
@@ -67,21 +68,14 @@ def _calibrate_once(recipe: Recipe, policy: Policy, form: TaskForm) -> Path:
 
 
 def _invent_pairs(recipe: Recipe, base: Base, form: TaskForm) -> list[tuple[Prompt, str]]:
-    """Return made-up prompts with labels or JSON as their answers, or else the bundled questions with theirs."""
-    from symphony_fl.learning.skills.datasets.made_up import invent_labelled, invent_objects
-
+    """Return the source's made-up prompts with their answers, or else the bundled questions with theirs."""
     seeds = read_seed_questions()
-    rows = next(iter(recipe.tasks.rows), None)
-    if rows is None or not (rows.labels or rows.metric == "json"):
-        return [(form.question(base, text), answer) for _, text, answer in seeds[:CALIBRATION_ROWS]]
-    install_sources(recipe)
-    skill = build_row_skill(recipe, rows)
-    texts = [text for _, text, _ in seeds]
-    if rows.labels:
-        (tasks,) = invent_labelled(skill, texts, 1, CALIBRATION_ROWS)
-    else:
-        tasks = invent_objects(skill, texts[:CALIBRATION_ROWS])
-    return [(form.prompt(base, task), task.answer) for task in tasks]
+    if rows := next(iter(recipe.tasks.rows), None):
+        install_sources(recipe)
+        texts = [text for _, text, _ in seeds]
+        if tasks := get_source(rows).invent_tasks(build_row_skill(recipe, rows), texts, CALIBRATION_ROWS):
+            return [(form.prompt(base, task), task.answer) for task in tasks]
+    return [(form.question(base, text), answer) for _, text, answer in seeds[:CALIBRATION_ROWS]]
 
 
 def _list_rows(recipe: Recipe, policy: Policy, form: TaskForm) -> list[Row]:

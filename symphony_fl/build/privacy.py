@@ -65,8 +65,10 @@ def compute_plan_cost(recipe: Recipe) -> Cost:
 
 
 def can_prepare_start(recipe: Recipe) -> bool:
-    """Return whether the run's initial adapter is untrained and holds A, and its prompts come from the recipe."""
-    return recipe.adapter.kind == "lora" and not (recipe.adapter.start or recipe.tasks.rows[0].has_tools)
+    """Return whether the run's initial adapter is untrained, and its prompts come from the recipe."""
+    return recipe.adapter.kind in ("lora", "cores") and not (
+        recipe.adapter.start or recipe.tasks.rows[0].has_tools
+    )
 
 
 def build_public_start(recipe: Recipe) -> PublicStart:
@@ -112,8 +114,10 @@ def check_privacy(recipe: Recipe, *, local: bool) -> None:
         )
     if options.has_public_start and not can_prepare_start(recipe):
         raise RecipeError(
-            "privacy.whiten, privacy.warm_start: need a new adapter of the kind lora, and no tools"
+            "privacy.whiten, privacy.warm_start: need a new adapter of the kind lora or cores, and no tools"
         )
+    if options.whiten and recipe.adapter.kind == "cores":
+        raise RecipeError("privacy.whiten: must be 0 with cores, whose bases are whitened")
     if options.warm_start and not rows.labels:
         raise RecipeError("privacy.warm_start: must be 0 without tasks.rows.labels")
     if recipe.adapter.earlier_run:

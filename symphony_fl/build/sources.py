@@ -11,6 +11,8 @@ from symphony_fl.config.option import ComponentOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.config.rows import RowsOptions
+from symphony_fl.learning.skills.base import Task
+from symphony_fl.learning.skills.datasets.made_up import invent_labelled, invent_objects
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
 
 if TYPE_CHECKING:
@@ -165,6 +167,12 @@ class Source:
     def write_preview(self, recipe: Recipe, report: Report) -> str:
         """Return tasks that the proposer writes, as a file that `tasks.rows.questions` can name."""
         raise RecipeError(f"--preview: applies only to tools without rows, not to {self.noun}")
+
+    def invent_tasks(self, skill: Any, texts: Sequence[str], count: int) -> list[Task]:
+        """Return made-up tasks that resemble the skill's, and are the same on all devices. `texts` are unrelated."""
+        if skill.labels:
+            return invent_labelled(skill, texts, 1, count)[0]
+        return invent_objects(skill, texts[:count]) if skill.metric == "json" else []
 
     def find_starter(self, recipe: Recipe) -> Starter | None:
         """Return the initial adapter, if it is the same for all runs of the model. It replaces a warm start."""

@@ -1,6 +1,8 @@
 """Runs on labels that train cores and send few of their signs."""
 
 import shutil
+import sqlite3
+from contextlib import closing
 
 import numpy as np
 import pytest
@@ -10,8 +12,9 @@ from random_models import save_random_model
 from safetensors.numpy import load_file
 
 from symphony_fl.build.checks import check_recipe
-from symphony_fl.build.components import held_out_tasks
+from symphony_fl.build.components import build_row_skill, held_out_tasks
 from symphony_fl.build.learners import grpo_settings, recipe_policy, recipe_start
+from symphony_fl.build.sources import get_source
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.learning.model.model_cache import models_folder
 from symphony_fl.learning.rl.supervised import measure_loss
@@ -102,6 +105,30 @@ def test_a_run_learns_exports_plain_lora_and_continues(plan_wide, tmp_path):
     assert plan_wide(start=str(tmp_path / "finished")).adapter.kind == "lora"
     with pytest.raises(RecipeError, match="not a run that trained cores"):
         check_recipe(load_recipe(str(first / "recipe.json"), [f"adapter.start={tmp_path / 'finished'}"]))
+
+
+def test_a_private_run_on_cores_begins_with_the_labels_names(plan_wide, tmp_path):
+    options = "adapter.kind=cores adapter.rank=8 privacy.epsilon=8 tasks.rows.labels=[late,money,account]"
+    recipe = plan_wide(
+        *options.split(), "privacy.warm_start=2", "agents=2", "rounds=1", "learner.supervised=4"
+    )
+    assert recipe_start(recipe, recipe_policy(recipe))[0].any()
+    result = play(recipe, tmp_path / "run")
+    assert len(set(result["adapter_digests"].values())) == 1 and result["refused"] == {}
+
+
+def test_members_with_different_databases_calibrate_on_the_same_rows(wide_model, tmp_path):
+    invented = []
+    for table in ("cats", "boats"):
+        with closing(sqlite3.connect(file := tmp_path / f"{table}.sqlite")) as database, database:
+            database.execute(f"CREATE TABLE {table} (name TEXT, age INTEGER)")
+            database.executemany(f"INSERT INTO {table} VALUES (?, ?)", [(f"No {n}", n) for n in range(30)])
+        request = TrainRequest([str(file)], wide_model, None, None, {}, ["adapter.kind=cores", "agents=2"])
+        recipe = plan_training(request, lambda line: None)
+        rows = recipe.tasks.rows[0]
+        tasks = get_source(rows).invent_tasks(build_row_skill(recipe, rows), [], 8)
+        invented.append([(task.prompt, task.answer) for task in tasks])
+    assert len(invented[0]) == 8 and invented[0] == invented[1]
 
 
 def test_members_with_other_bases_find_out(plan_wide, tmp_path):

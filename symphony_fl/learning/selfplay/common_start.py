@@ -104,7 +104,7 @@ def start_digest(policy: Policy, initial: np.ndarray, bootstrap: Teacher, settin
     """Return the start adapter's cache key: 24 hexadecimal digits over all its inputs except the CPU's rounding."""
     recipe = {
         "version": VERSION,
-        "base": policy.base.digest.hex(),
+        "base": policy.frozen_digest.hex(),
         "layout": policy.layout.digest.hex(),
         "adapter": [policy.kind, policy.alpha, hashlib.sha256(initial.tobytes()).hexdigest()],
         **bootstrap.describe(policy.base, settings.form),

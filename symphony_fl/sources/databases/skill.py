@@ -9,6 +9,7 @@ import json
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, replace
 from functools import cached_property, lru_cache
+from itertools import cycle, islice
 from pathlib import Path
 from statistics import fmean
 from typing import Any
@@ -134,6 +135,14 @@ class DatabaseSkill(PromptAnswer):
                 Task(self.name, prompt, sql, OWNER_LEVEL, CONTROL, Example(0, prompt, (), (sql,), row))
             )
         return tasks
+
+    def invent_tasks(self, count: int) -> list[Task]:
+        """Return generated questions about the control database. They depend on no member's data."""
+        schema = load_schema(load_control()[0], self._choose_reading(CONTROL))
+        (generator,) = divide_database(schema, tuple(SHAPES), Partition())
+        rng = np.random.default_rng(_STREAM)
+        shapes = islice(cycle(generator.shapes), count)
+        return [self.build_task(generator.draw(rng, shape)) for shape in shapes]
 
     def _choose_reading(self, origin: str) -> Reading:
         """Return the reading of a task's database. The owner's exclusions do not concern the control questions."""

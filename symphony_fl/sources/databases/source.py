@@ -21,7 +21,7 @@ from symphony_fl.errors import printable
 from symphony_fl.learning.chat_endpoint import ChatEndpoint, EndpointError
 from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.skills import SkillError
-from symphony_fl.learning.skills.base import CONTROL
+from symphony_fl.learning.skills.base import CONTROL, Task
 from symphony_fl.learning.tasks.task_sampler import held_out
 from symphony_fl.sources.databases.files import is_database
 from symphony_fl.sources.databases.reading import Reading, matches, parse_key
@@ -176,6 +176,9 @@ class Databases(Source):
         return DatabaseSkill(
             questions=rows.questions, shapes=tuple(rows.shapes), reading=_build_reading(rows), **fields
         )
+
+    def invent_tasks(self, skill: DatabaseSkill, texts: Sequence[str], count: int) -> list[Task]:
+        return skill.invent_tasks(count)
 
     def needs_samples(self, recipe: Recipe, *, on_devices: bool) -> bool:
         """Real questions, which any device may bring, can have a result instead of a target."""

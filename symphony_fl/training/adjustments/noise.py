@@ -42,7 +42,8 @@ def choose_private_settings(facts: Facts, draft: Draft) -> Iterator[Choice]:
     if recipe.learner.name == "grpo":
         parts.append("learner")
     if can_prepare_start(recipe):
-        parts.append("whitening")
+        if recipe.adapter.kind == "lora":
+            parts.append("whitening")
         if facts.rows.labels:
             parts.append("labels")
     elif not recipe.adapter.start:

@@ -42,7 +42,7 @@ sampling:
   reason: A unit's gradient must not be small compared with the noise.
 
 whitening:
-  when: With `--epsilon` and a new adapter
+  when: With `--epsilon` and new factors of LoRA
   values:
     privacy.whiten: 64
   reason: The directions that all inputs share amplify the noise.
