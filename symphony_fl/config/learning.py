@@ -99,6 +99,9 @@ class GRPOOptions(LearnerOptions):
     optimizer: Literal["adamw", "whitened"] = option(
         "adamw", "whitened: orthogonalized momentum that damps the directions common to all tokens"
     )
+    freeze_b: bool = option(
+        False, "whitened steps train only LoRA's A, and B stays that of the trained start"
+    )
     backtrack: bool = option(
         False, "undo a round's change that blows up the loss, and retry it at half the length"
     )

@@ -48,6 +48,7 @@ class GRPOSettings:
     objective: str = "reward"
     explore: int = 0
     optimizer: str = "adamw"
+    freeze_b: bool = False
     backtrack: bool = False
 
     def compute_rate(self, round: int, step: int = 0, steps: int = 1) -> float:

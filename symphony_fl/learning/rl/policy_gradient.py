@@ -49,7 +49,7 @@ class PolicyGradient:
         self.settings = settings
         build: Callable[..., AdamW] = partial(CoreSteps if whiten else AdamW, policy.parameters())
         if whiten and policy.kind == "lora":
-            build = partial(Whitened, policy)
+            build = partial(Whitened, policy, freeze_b=settings.freeze_b)
         self.optimizer: AdamW = build(
             rate=settings.learning_rate,
             betas=settings.betas,

@@ -87,7 +87,13 @@ class Whitened(AdamW):
     """The optimizer of `learner.optimizer=whitened`. Factors that are not linear layers, as of experts, take AdamW."""
 
     def __init__(
-        self, policy: Policy, *, rate: float, betas: tuple[float, float], weight_decay: float
+        self,
+        policy: Policy,
+        *,
+        rate: float,
+        betas: tuple[float, float],
+        weight_decay: float,
+        freeze_b: bool = False,
     ) -> None:
         super().__init__(policy.parameters(), rate=rate, betas=betas, weight_decay=weight_decay)
         named = dict(zip(policy.layout.names, self._parameters, strict=True))
@@ -95,7 +101,8 @@ class Whitened(AdamW):
             (named[name], named[name.replace(".lora_A.", ".lora_B.")]) for name in named if ".lora_A." in name
         ]
         self._transposed: set[torch.Tensor] = {b for _, b in self._pairs}
-        observable = policy.list_unrouted_factors()
+        self._frozen = self._transposed if freeze_b else set()
+        observable = policy.list_unrouted_factors() - self._frozen
         groups: dict[torch.Size, list[torch.Tensor]] = defaultdict(list)
         for factor in self._parameters:
             if factor in observable:
@@ -127,6 +134,8 @@ class Whitened(AdamW):
         """Update the parameters, unless none has a gradient."""
         if all(one.grad is None for one in self._parameters):
             return
+        for factor in self._frozen:
+            factor.grad = None
         lengths = self._compute_lengths()
         for factors, moments in self._groups:
             self._step_group(factors, moments, lengths)

@@ -1,9 +1,10 @@
-"""Cores between calibrated bases, whose updates can be sparse, in place of dense signs of LoRA's factors."""
+"""Adapters whose updates can be sparse, in place of dense signs of both factors: cores, or A behind a trained B."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
+from symphony_fl.build.sources import find_starter
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.model_check import CORE_ASPECT
 from symphony_fl.learning.model.model_metadata import read_model_metadata
@@ -47,18 +48,37 @@ def choose_cores(facts: Facts, draft: Draft) -> Iterator[Choice]:
         yield from select_parts("text", "momentum")
         if recipe.gossips and recipe.exchange.rule.name == "epidemic":
             yield from select_parts("text", "sparse")
-            if not _sets_exchange(facts, "rule", "selection", "codec"):
-                yield from select_parts("text", "outer_step")
+            yield from _choose_outer_step(facts)
+
+
+def freeze_output_factors(facts: Facts, draft: Draft) -> Iterator[Choice]:
+    """Choose a sparse exchange of A alone for members that learn tools from a trained start."""
+    recipe = draft.recipe
+    has_start = bool(recipe.adapter.start or find_starter(recipe))
+    if not (facts.source.suits_whitening and has_start and recipe.adapter.kind == "lora"):
+        return
+    keys = facts.context.keys
+    if _can_be_sparse(facts, recipe) and not keys & {"adapter.layers", "learner.freeze_b"}:
+        yield from select_parts("tools", "sparse")
+        yield from _choose_outer_step(facts)
+
+
+def _choose_outer_step(facts: Facts) -> Iterator[Choice]:
+    if not _sets_exchange(facts, "rule", "selection", "codec"):
+        yield from select_parts("text", "outer_step")
+
+
+def _can_be_sparse(facts: Facts, recipe: Recipe) -> bool:
+    """Return whether the run would send dense signs, and the user has left its adapter and exchange open."""
+    if not (recipe.has_whitened_steps and recipe.gossips and recipe.exchange.rule.name == "epidemic"):
+        return False
+    return not (facts.context.keys.intersection(_USER_OPTIONS) or _sets_exchange(facts, "selection", "codec"))
 
 
 def _suits_cores(facts: Facts, draft: Draft) -> bool:
     recipe = draft.recipe
     is_measured = len(facts.rows.labels) >= MIN_LABELS or facts.rows.metric == "json"
-    if not (is_measured and recipe.has_whitened_steps and recipe.gossips) or recipe.learner.prompts:
-        return False
-    if recipe.exchange.rule.name != "epidemic" or facts.context.keys.intersection(_USER_OPTIONS):
-        return False
-    if _sets_exchange(facts, "selection", "codec"):
+    if not (is_measured and _can_be_sparse(facts, recipe)) or recipe.learner.prompts:
         return False
     if (recipe.model.dtype, recipe.model.quantization) != ("float32", "none"):  # others round too differently
         return False
