@@ -31,13 +31,10 @@ nav:
       - Privacy: privacy.md
   - Serving:
       - Exports: models.md
-      - Gateway: requests.md
-      - Console: tour.md
+      - Gateway and console: requests.md
   - Flower and devices:
       - Simulations: quickstart.md
-      - Your data in flwr run: flower-app.md
       - Gossip in your Flower app: flower.md
-      - Flower apps without a server: peers.md
       - Devices with a server: devices.md
       - Many agents: scaling.md
       - Compare recipes in MLflow: tracking.md

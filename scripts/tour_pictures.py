@@ -1,4 +1,4 @@
-"""The pictures of docs/tour.md: the console on a finished run, asked and judged in a real browser.
+"""The pictures of docs/requests.md: the console on a finished run, asked and judged in a real browser.
 
     python scripts/tour_pictures.py RUN [OUT]
 

@@ -1,6 +1,5 @@
 """The tutorial's commands, with a tiny model and one round."""
 
-import csv
 import json
 import os
 import re
@@ -14,12 +13,15 @@ import pytest
 from chat_models import save_chat_model
 
 PAGE = Path(__file__).resolve().parents[2] / "docs/tutorial.md"
-MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
-LABELS = ("account", "billing", "delivery", "product")
+MODEL = "ibm-granite/granite-4.0-350m"
+BRIEF = """
+    selfplay.bootstrap=0 tasks.rows.warm_start=0 tasks.rows.writer= tasks.held_out=1 learner.steps=1
+    learner.supervised=2 tracking.plots=false
+""".split()
 
 
-def run(commands):
-    output = subprocess.run(["bash", "-euc", commands], check=True, stdout=subprocess.PIPE, text=True).stdout
+def run(commands, typed=""):
+    output = subprocess.check_output(["bash", "-euc", commands], input=typed, text=True)
     print(output)
     return output
 
@@ -38,24 +40,33 @@ def start(command, ready):
                 os.killpg(process.pid, signal.SIGTERM)
 
 
+def shorten(command):
+    """Add the options of a brief run to a line that trains."""
+    options = [*BRIEF, *["--rounds 1"] * ("--rounds 0" not in command[0])]
+    options += ["--in-process"] * ("--peers" not in command[0])
+    return " ".join([command[0].replace(" --rounds 2", ""), *options])
+
+
 def follow_tutorial(model):
-    text = PAGE.read_text().replace(MODEL, model).replace("--rounds 6", "--rounds 1")
+    text = re.sub(r"(?m)^symphony train .*", shorten, PAGE.read_text().replace(MODEL, model))
     blocks = re.findall(r"```bash\n(.*?)```", text, re.DOTALL)
-    _, train, use, dashboard, gateway, request, found, join = blocks
+    _, copy, talk, train, correct, export, gateway, request, found, join = blocks
+    run(copy)
+    Path("todo_test.jsonl").write_text(Path("todo_test.jsonl").read_text().splitlines()[0])
+    assert json.loads(re.search(r"```json\n(.*?)```", text, re.DOTALL)[1]) == json.loads(
+        Path("todo.json").read_text()
+    )
+    assert "reply: Hello" in run(talk, "What is on my list?\n")
     assert "accuracy after" in run(train)
-    run(use)
-    assert Path("tickets-model/adapter_model.safetensors").is_file()
-    with start(dashboard, "Ctrl-C"):
-        assert "MLflow" in run("curl --fail http://127.0.0.1:5000")
+    assert "corrections.csv" in run(correct)
+    run(export)
+    assert Path("todo-model/adapter_model.safetensors").is_file()
     with start(gateway, ":8470"):
-        assert json.loads(run(request))["choices"][0]["message"]["content"] in LABELS
+        assert "Hello" in json.loads(run(request))["choices"][0]["message"]["content"]
     with start(found, "^symphony up --join") as (founder, line):
-        run(join.replace("INVITATION", line.split()[3]))
+        assert "accuracy after" in run(join.replace("INVITATION", line.split()[3]))
         print(founder.communicate()[0])
         assert founder.returncode == 0
-    for file in ("labelled.csv", "friend.csv"):
-        rows = csv.DictReader(Path(file).read_text(encoding="utf-8-sig").splitlines())
-        assert [row["prediction"] in LABELS for row in rows] == [True] * 8
 
 
 @pytest.mark.integration
@@ -66,4 +77,4 @@ def test_the_tutorial_runs(tmp_path_factory, monkeypatch):
     monkeypatch.setenv("SYMPHONY_HOME", str(folder / "home"))
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     monkeypatch.setenv("no_proxy", "127.0.0.1")
-    follow_tutorial(str(save_chat_model(folder / "model", "smollm2")))
+    follow_tutorial(str(save_chat_model(folder / "model", "smollm2", says=["Hello"])))

@@ -54,6 +54,19 @@ def test_both_forward_passes_take_the_same_steps(tmp_path, width):
     assert difference < 0.02 * np.linalg.norm(plain.policy.get() - start)
 
 
+def test_a_frozen_b_stays_while_a_learns_and_resumes():
+    first = build_gradient(load_base("tiny"))
+    first.imitate(PAIRS)
+    policy, start = first.policy, first.policy.get()
+    settings = GRPOSettings(0, 2, 1e-3, 16, weight_decay=0.1, freeze_b=True)
+    frozen, resumed = (PolicyGradient(policy, settings, whiten=True) for _ in range(2))
+    frozen.imitate(PAIRS)
+    resumed.load_state(frozen.state())
+    resumed.imitate(PAIRS)
+    for name, part in policy.layout.slices().items():
+        assert np.array_equal(policy.get()[part], start[part]) == (".lora_B." in name)
+
+
 def test_a_restored_state_gives_the_same_step():
     first, second = (build_gradient(load_base("tiny")) for _ in range(2))
     first.imitate(PAIRS)

@@ -1,6 +1,7 @@
 """The starter as the start of a run: shipped or trained once, and usable without rounds."""
 
 import json
+from functools import partial
 
 import numpy as np
 import pytest
@@ -20,6 +21,7 @@ from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.skills import SKILLS
 from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.sources.tools.starter import adapter, location, teacher
+from symphony_fl.training.alternatives import derive_alone
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 SMALL = ("tasks.held_out=3", "learner.prompts=2", "learner.samples=2", "learner.supervised=3")
@@ -54,6 +56,23 @@ def test_a_run_starts_from_the_starter_by_default(model, tools):
     assert "trained once for this model" in "".join(lines)
     trained = plan_training(TrainRequest([], model, rows={"tools": tools}), lines.append)
     assert trained.tasks.rows == recipe.tasks.rows
+
+
+def test_members_send_sparse_signs_of_a_if_their_start_has_a_trained_b(model, tools):
+    members = plan(model, tools, "agents=2", "strategy=gossip")
+    assert (members.learner.freeze_b, members.density) == (True, 0.018)
+    assert not derive_alone(members).learner.freeze_b and not plan(model, tools).learner.freeze_b
+    untrained = partial(plan_episodes, model, [], agents=2, tools=tools)
+    for dense in (plan(model, tools, "agents=2", "exchange.selection=dense"), untrained()):
+        assert (dense.learner.freeze_b, dense.density) == (False, 1)
+    with pytest.raises(RecipeError, match="freeze_b: needs"):
+        untrained("learner.freeze_b=true")
+
+
+def test_members_with_a_share_of_the_tools_share_a_step(model, tmp_path):
+    (file := tmp_path / "bells.json").write_text(json.dumps([{"name": f"ring_{name}"} for name in "abcd"]))
+    sizes = [plan_episodes(model, [], agents=n, tools=[str(file)]).learner.supervised for n in (1, 2, 4)]
+    assert sizes == [14, 7, 4]
 
 
 def test_a_model_trains_its_starter_once_for_all_tools_and_seeds(model, tools, tmp_path, monkeypatch):

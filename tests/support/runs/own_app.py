@@ -1,9 +1,9 @@
-"""The app folder of docs/flower-app.md."""
+"""The app folder of docs/quickstart.md."""
 
 import re
 from pathlib import Path
 
-PAGE = Path(__file__).parents[3] / "docs/flower-app.md"
+PAGE = Path(__file__).parents[3] / "docs/quickstart.md"
 PROJECT, FLOWERTUNE = re.findall(r"```toml\n(.*?)```", PAGE.read_text(), re.DOTALL)
 
 
