@@ -48,8 +48,8 @@ class GRPOSettings:
     objective: str = "reward"
     explore: int = 0
     optimizer: str = "adamw"
-    freeze_b: bool = False
     backtrack: bool = False
+    freeze_b: bool = False
 
     def compute_rate(self, round: int, step: int = 0, steps: int = 1) -> float:
         """Return the learning rate at `step` (from 0) of the `steps` of a round (from 1).
