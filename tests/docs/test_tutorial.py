@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -20,8 +21,19 @@ BRIEF = """
 """.split()
 
 
-def run(commands, typed=""):
-    output = subprocess.check_output(["bash", "-euc", commands], input=typed, text=True)
+def split_command(line):
+    """Return the arguments of a `symphony` line in the form that starts warm."""
+    return [sys.executable, "-m", "symphony_fl.cli.main", *shlex.split(line)[1:]]
+
+
+def run(block, typed=""):
+    """Run a block's shell text, and then its `symphony` lines."""
+    lines = re.findall(r"(?m)^symphony .*", block)
+    commands = [
+        ["bash", "-euc", block.partition(lines[0])[0] if lines else block],
+        *map(split_command, lines),
+    ]
+    output = "".join(subprocess.check_output(command, input=typed, text=True) for command in commands)
     print(output)
     return output
 
@@ -30,9 +42,7 @@ def run(commands, typed=""):
 def start(command, ready):
     """Yield a command's process and its first line that matches `ready`."""
     pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-    with subprocess.Popen(
-        ["bash", "-c", f"exec {command}"], text=True, start_new_session=True, **pipes
-    ) as process:
+    with subprocess.Popen(split_command(command), text=True, start_new_session=True, **pipes) as process:
         try:
             yield process, next(line for line in process.stdout if re.search(ready, line))
         finally:
@@ -47,7 +57,7 @@ def shorten(command):
     return " ".join([command[0].replace(" --rounds 2", ""), *options])
 
 
-def follow_tutorial(model):
+def follow_tutorial(model, monkeypatch):
     text = re.sub(r"(?m)^symphony train .*", shorten, PAGE.read_text().replace(MODEL, model))
     blocks = re.findall(r"```bash\n(.*?)```", text, re.DOTALL)
     _, copy, talk, train, correct, export, gateway, request, found, join = blocks
@@ -64,6 +74,8 @@ def follow_tutorial(model):
     with start(gateway, ":8470"):
         assert "Hello" in json.loads(run(request))["choices"][0]["message"]["content"]
     with start(found, "^symphony up --join") as (founder, line):
+        assert join.startswith("export SYMPHONY_HOME=$PWD/friend\n")
+        monkeypatch.setenv("SYMPHONY_HOME", str(Path("friend").absolute()))
         assert "accuracy after" in run(join.replace("INVITATION", line.split()[3]))
         print(founder.communicate()[0])
         assert founder.returncode == 0
@@ -71,10 +83,11 @@ def follow_tutorial(model):
 
 @pytest.mark.integration
 @pytest.mark.loopback
+@pytest.mark.warm
 def test_the_tutorial_runs(tmp_path_factory, monkeypatch):
     folder = tmp_path_factory.mktemp("t")  # a socket's path is limited to 100 bytes
     monkeypatch.chdir(folder)
     monkeypatch.setenv("SYMPHONY_HOME", str(folder / "home"))
     monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
     monkeypatch.setenv("no_proxy", "127.0.0.1")
-    follow_tutorial(str(save_chat_model(folder / "model", "smollm2", says=["Hello"])))
+    follow_tutorial(str(save_chat_model(folder / "model", "smollm2", says=["Hello"])), monkeypatch)
