@@ -24,7 +24,7 @@ CONTROLS = {
     "GRPO": ("learner.prompts=4",),
     "trained writer": ("selfplay.weight=1",),
     "four members": ("agents=4",),
-    "four members, dense signs": ("agents=4", "exchange.selection=dense"),
+    "four members, sparse signs of A": ("agents=4", "learner.freeze_b=true"),
     "four members, GRPO and the shared reward": ("agents=4", "learner.prompts=4"),
     "four members, GRPO and the local reward": ("agents=4", "learner.prompts=4", "reward=local"),
     "isolated": ("agents=4", "strategy=isolated"),

@@ -17,7 +17,7 @@ from symphony_fl.launch.feasible import check_needs_no_devices
 from symphony_fl.learning.model.checkpoint_options import infer_model_overrides
 from symphony_fl.storage.folders import closed_run_folder, quote_path, write_atomically
 from symphony_fl.storage.outputs import check_run_files
-from symphony_fl.training.adjustments.cores import choose_cores, freeze_output_factors
+from symphony_fl.training.adjustments.cores import choose_cores, choose_sparse_factors
 from symphony_fl.training.adjustments.hardware import fit_hardware
 from symphony_fl.training.adjustments.length import size_run
 from symphony_fl.training.adjustments.noise import choose_noise, choose_private_batch
@@ -78,7 +78,7 @@ def _plan_run(arguments: Arguments, location: Values, report: Report, *, is_coho
         draft = draft.apply(list_choices(values, "It suits all models."), "adjustment cohorts")
     hardware, notes = fit_hardware(facts, draft)
     draft = draft.apply(hardware, "adjustment hardware")
-    draft = adjust(facts, draft, choose_cores, freeze_output_factors, drop_small_validation, choose_weights)
+    draft = adjust(facts, draft, choose_cores, choose_sparse_factors, drop_small_validation, choose_weights)
     if is_private := bool(facts.asked.privacy.epsilon):
         draft = adjust(facts, draft, choose_private_batch)
     sizes, length, durations = size_run(facts, draft)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from symphony_fl.build.sources import find_starter
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.model_check import CORE_ASPECT
 from symphony_fl.learning.model.model_metadata import read_model_metadata
@@ -51,14 +50,10 @@ def choose_cores(facts: Facts, draft: Draft) -> Iterator[Choice]:
             yield from _choose_outer_step(facts)
 
 
-def freeze_output_factors(facts: Facts, draft: Draft) -> Iterator[Choice]:
-    """Choose a sparse exchange of A alone for members that learn tools from a trained start."""
+def choose_sparse_factors(facts: Facts, draft: Draft) -> Iterator[Choice]:
+    """Choose a sparse exchange if the user has frozen LoRA's B."""
     recipe = draft.recipe
-    has_start = bool(recipe.adapter.start or find_starter(recipe))
-    if not (facts.source.suits_whitening and has_start and recipe.adapter.kind == "lora"):
-        return
-    keys = facts.context.keys
-    if _can_be_sparse(facts, recipe) and not keys & {"adapter.layers", "learner.freeze_b"}:
+    if getattr(recipe.learner, "freeze_b", False) and _can_be_sparse(facts, recipe):
         yield from select_parts("tools", "sparse")
         yield from _choose_outer_step(facts)
 

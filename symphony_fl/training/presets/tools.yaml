@@ -94,12 +94,11 @@ weak_tools:
   reason: Most requests go to the tools on which the network fails.
 
 sparse:
-  when: Tools without rows, with gossip and a trained start, unless you set an option of the adapter, optimizer or selection
+  when: Gossip with `learner.freeze_b`, unless you set an option of the adapter, optimizer or selection
   values:
-    learner.freeze_b: true
     exchange.selection.name: topk
     exchange.selection.density: 0.018
-  reason: The start's B is a basis that all members share. Sparse signs of A keep the gain, while those of B undo it.
+  reason: The start's B is a basis that all members share. Sparse signs of A keep most of the gain, while those of B undo it.
 
 held_out:
   when: Tools without rows or test rows

@@ -1,7 +1,6 @@
 """The starter as the start of a run: shipped or trained once, and usable without rounds."""
 
 import json
-from functools import partial
 
 import numpy as np
 import pytest
@@ -58,15 +57,12 @@ def test_a_run_starts_from_the_starter_by_default(model, tools):
     assert trained.tasks.rows == recipe.tasks.rows
 
 
-def test_members_send_sparse_signs_of_a_if_their_start_has_a_trained_b(model, tools):
-    members = plan(model, tools, "agents=2", "strategy=gossip")
-    assert (members.learner.freeze_b, members.density) == (True, 0.018)
-    assert not derive_alone(members).learner.freeze_b and not plan(model, tools).learner.freeze_b
-    untrained = partial(plan_episodes, model, [], agents=2, tools=tools)
-    for dense in (plan(model, tools, "agents=2", "exchange.selection=dense"), untrained()):
-        assert (dense.learner.freeze_b, dense.density) == (False, 1)
+def test_members_send_sparse_signs_of_a_if_they_freeze_a_trained_b(model, tools):
+    members = plan(model, tools, "agents=2", "learner.freeze_b=true")
+    assert members.density == 0.018 and plan(model, tools, "agents=2").density == 1
+    assert not derive_alone(members).learner.freeze_b
     with pytest.raises(RecipeError, match="freeze_b: needs"):
-        untrained("learner.freeze_b=true")
+        plan_episodes(model, [], "learner.freeze_b=true", agents=2, tools=tools)
 
 
 def test_members_with_a_share_of_the_tools_share_a_step(model, tmp_path):
