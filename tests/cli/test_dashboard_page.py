@@ -68,7 +68,7 @@ def test_the_ui_is_up_when_its_address_is_printed_and_ends_with_the_command(
         assert 1 <= len(started) <= 2, "MLflow and its one worker"
         assert main(["dashboard", "--port", port]) == 2, "in use"
         page.send_signal(sign)
-    assert not list_survivors(started)
+    assert not list_survivors(started, timeout=30)
 
 
 def _has_parameters(database: Path) -> bool:

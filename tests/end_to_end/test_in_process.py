@@ -78,8 +78,8 @@ def test_killed_while_agents_learn_and_resumed(play: Run, tmp_path: Path, taught
     workers = children_of(server, "clients.worker_pool")
     assert len(workers) == 3, "a template and two workers"
     os.kill(server.pid, signal.SIGKILL)
+    assert not list_survivors(workers, timeout=10)
     assert process.wait(timeout=60) == 1 and "run ended with status -9" in log.read_text()
-    assert not list_survivors(workers)
     recorded = max(History(folder / "history.jsonl").rounds("train"))
     assert recorded >= 2
 

@@ -225,7 +225,7 @@ def test_the_worker_dies_with_its_parent_even_while_it_hangs() -> None:
     parent.send_signal(signal.SIGKILL)
     parent.wait()
     parent.stdout.close()
-    assert not list_survivors([child])
+    assert not list_survivors([child], timeout=5)
 
 
 @pytest.mark.parametrize("hang", [False, True])

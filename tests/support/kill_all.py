@@ -22,12 +22,12 @@ def kill_all(process: subprocess.Popen[bytes] | psutil.Process) -> None:
         psutil.wait_procs([process], timeout=30)
     else:
         process.wait()  # psutil would consume the exit status
-    list_survivors(children)
+    list_survivors(children, timeout=30)
 
 
-def list_survivors(processes: list[psutil.Process]) -> list[psutil.Process]:
-    """Those that still run after a generous wait. A zombie has ended, whenever its parent collects it."""
-    deadline = time.monotonic() + 30
+def list_survivors(processes: list[psutil.Process], timeout: float) -> list[psutil.Process]:
+    """Those that still run after `timeout` seconds. A zombie has ended, whenever its parent collects it."""
+    deadline = time.monotonic() + timeout
     while (alive := list(filter(_is_running, processes))) and time.monotonic() < deadline:
         time.sleep(0.02)
     return alive
