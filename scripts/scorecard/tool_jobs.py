@@ -25,6 +25,12 @@ CONTROLS = {
     "trained writer": ("selfplay.weight=1",),
     "four members": ("agents=4",),
     "four members, sparse signs of A": ("agents=4", "learner.freeze_b=true"),
+    "four members, more signs of A and longer steps": (
+        "agents=4",
+        "learner.freeze_b=true",
+        "exchange.selection.density=0.024",
+        "learner.learning_rate=0.0008",
+    ),
     "four members, GRPO and the shared reward": ("agents=4", "learner.prompts=4"),
     "four members, GRPO and the local reward": ("agents=4", "learner.prompts=4", "reward=local"),
     "isolated": ("agents=4", "strategy=isolated"),

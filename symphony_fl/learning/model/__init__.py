@@ -11,6 +11,7 @@ threads.py           single-threaded computation
 heap.py              heap trimming and checkpointed layers
 key_values.py        key-value caches; prefix_cache.py: reuse of a long prefix
 sequence_reader.py   one sequence that changes at its end, with a cache that outlasts a request
+reader_group.py      several such sequences in one pass
 packed_linear.py     faster linear layers for decoding; autocast.py: products in bfloat16
 smollm2.py           a pinned pretrained model
 encoder.py           the sentence encoder; minilm.py: its pinned weights

@@ -18,8 +18,10 @@ from symphony_fl.learning.model.key_values import ForkingKeyValues, KeyValues
 from symphony_fl.learning.model.llama_forward import (
     Llama,
     Projection,
+    Tail,
     llama_logits,
     llama_states,
+    read_tails,
 )
 from symphony_fl.learning.model.memory_budget import ModelShape
 from symphony_fl.learning.model.packed_linear import use_packed_weights
@@ -88,12 +90,14 @@ class BudgetedForward(Forward, ABC):
     trains_head : whether the output layer has trained parameters.
     reads_trees : whether `read_rows` takes a boolean mask [B, 1, n, n] of the tokens that each token attends to.
     shares_cache : whether the cache stores the common start of its rows once.
+    joins_tails : whether `read_tails` takes one pass.
     recall : returns the sequences that earlier passes with the same adapter have kept, by key, the oldest first.
     """
 
     forks_cache: bool = True
     reads_trees: bool = False
     shares_cache: bool = False
+    joins_tails: bool = False
     trains_head: bool
     recall: Callable[[], dict[Hashable, KeptSequence]] = dict
 
@@ -120,6 +124,10 @@ class BudgetedForward(Forward, ABC):
     def crop_cache(self, cache: Any, length: int) -> None:
         """Keep the first `length` tokens of a cache with one row. It needs ``allows_gaps``."""
 
+    def read_tails(self, tails: Sequence[Tail]) -> Sequence[torch.Tensor]:
+        """Return the `states` [n, hidden] of each sequence's new tokens, and extend its cache."""
+        return [self.states(*tail.build_inputs(self.device), tail.cache)[0] for tail in tails]
+
     def pack_weights(self) -> AbstractContextManager[None]:
         """Return a context for faster CPU decoding with FBGEMM's packed float16 weights. It disables gradients."""
         return use_packed_weights()
@@ -135,6 +143,7 @@ class LlamaForward(BudgetedForward):
         self.allows_gaps = True
         self.reads_trees = llama.is_wide  # a narrow model stores the scores of all pairs
         self.shares_cache = llama.is_wide
+        self.joins_tails = True
         self.trains_head = llama.head.a is not None
 
     def compute_shape(self) -> ModelShape:
@@ -178,6 +187,10 @@ class LlamaForward(BudgetedForward):
 
     def project(self, states: torch.Tensor) -> torch.Tensor:
         return self.llama.project(states)
+
+    def read_tails(self, tails: Sequence[Tail]) -> Sequence[torch.Tensor]:
+        """Read several tails in one pass. A single one may start with a cached prefix."""
+        return read_tails(self.llama, tails) if len(tails) > 1 else super().read_tails(tails)
 
     def crop_cache(self, cache: KeyValues, length: int) -> None:
         cache.crop(length)

@@ -24,7 +24,7 @@ R non-padding tokens among the B n new ones.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Hashable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import accumulate
@@ -50,6 +50,23 @@ from symphony_fl.learning.model.prefix_cache import (
 
 SHORT_BLOCK = 256  # queries
 FEW_TOKENS = 48  # whose attention is faster if the heads of a group read their keys together
+
+Attention = Callable[[torch.Tensor, int], torch.Tensor]
+"""Maps packed queries, keys and values [R, (H + 2 K) D] and their layer's index to the attention [R, H D]."""
+
+
+class Tail(NamedTuple):
+    """The new tokens of one sequence, whose first `start` tokens are in the `cache`."""
+
+    ids: Sequence[int]
+    start: int
+    cache: Any
+
+    def build_inputs(self, device: torch.device) -> tuple[torch.Tensor, torch.Tensor, torch.Tensor]:
+        """Return the ids [1, n], the mask [1, L] and the positions [1, n]."""
+        ids = torch.tensor([self.ids], device=device)
+        end = self.start + len(self.ids)
+        return ids, ids.new_ones(1, end), torch.arange(self.start, end, device=device)[None]
 
 
 class Multipliers(NamedTuple):
@@ -280,6 +297,23 @@ def llama_logits(
     return tokens.padded(llama.project(_apply_rms_norm(x, llama.norm, llama.eps)))
 
 
+def read_tails(llama: Llama, tails: Sequence[Tail]) -> Sequence[torch.Tensor]:
+    """Return the final states [n, hidden] of each tail. They share the linear layers, and each attends on its own."""
+    ids, attentions = [], []
+    for tail in tails:
+        own, mask, positions = tail.build_inputs(llama.embedding.device)
+        ids.append(own[0])
+        attentions.append(_prepare_attention(llama, mask, positions, tail.cache))
+    counts = list(map(len, ids))
+
+    def attend_each(qkv: torch.Tensor, layer_index: int) -> torch.Tensor:
+        parts = zip(attentions, qkv.split_with_sizes(counts), strict=True)
+        return torch.cat([attention(part, layer_index) for attention, part in parts])
+
+    x = _apply_layers(llama, range(len(llama.layers)), _embed(llama, torch.cat(ids)), attend_each)
+    return _apply_rms_norm(x, llama.norm, llama.eps).split_with_sizes(counts)
+
+
 def read_prefix(llama: Llama, ids: torch.Tensor, checkpointed: bool = False) -> Prefix:
     """Read the tokens [1, P] at the start of a row. The frozen layers' result may come from the cache."""
     first = llama.count_frozen_layers()
@@ -290,7 +324,8 @@ def read_prefix(llama: Llama, ids: torch.Tensor, checkpointed: bool = False) -> 
         cache = RecordingKeyValues()
         cache.layers = list(earlier.layers)
         layers = range(len(earlier.layers), end)
-        states = _apply_layers(llama, layers, earlier.states, mask, positions, cache, checkpointed)
+        attention = _prepare_attention(llama, mask, positions, cache)
+        states = _apply_layers(llama, layers, earlier.states, attention, checkpointed, trims=True)
         return Prefix(states, cache.layers)
 
     frozen = load_prefix(
@@ -340,12 +375,13 @@ def _run_layers(
     length = measure_prefix(mask, ids.shape[1], llama.prefix_limit) if llama.is_wide else 0
     if not (length and llama.count_frozen_layers()):
         x = tokens.packed(_embed(llama, ids))
-        return tokens, _apply_layers(llama, layers, x, mask, positions, cache, checkpointed)
+        attention = _prepare_attention(llama, mask, positions, cache)
+        return tokens, _apply_layers(llama, layers, x, attention, checkpointed, trims=ids.shape[1] > 1)
     prefix = _obtain_prefix(llama, ids[:, :length], checkpointed)
     later = mask if mask.dim() == 2 else mask[:, :, length:]
     x = tokens.packed(_embed(llama, ids))[length:]
-    prefixed = PrefixedKeyValues(prefix, cache)
-    x = _apply_layers(llama, layers, x, later, positions[:, length:], prefixed, checkpointed)
+    attention = _prepare_attention(llama, later, positions[:, length:], PrefixedKeyValues(prefix, cache))
+    x = _apply_layers(llama, layers, x, attention, checkpointed, trims=True)
     return tokens, torch.cat([prefix.states, x])
 
 
@@ -359,27 +395,34 @@ def _embed(llama: Llama, ids: torch.Tensor) -> torch.Tensor:
     return _scale(embedding(ids, llama.embedding), llama.multipliers.embedding)
 
 
-def _apply_layers(
-    llama: Llama,
-    layers: range,
-    x: torch.Tensor,
-    mask: torch.Tensor,
-    positions: torch.Tensor,
-    cache: KeyValues | None,
-    checkpointed: bool,
-) -> torch.Tensor:
-    """Pass packed states [R, hidden] through these layers."""
+def _prepare_attention(
+    llama: Llama, mask: torch.Tensor, positions: torch.Tensor, cache: KeyValues | None
+) -> Attention:
+    """Return the attention of one pass, which extends the cache."""
     new = positions.shape[1]
     bias = _build_attention_bias(mask, new)
     rotation = _compute_rotary(llama, positions)
     tokens = _pack_tokens(llama, mask, new)
+    return lambda qkv, layer_index: tokens.packed(
+        _compute_attention(llama, tokens.padded(qkv), rotation, bias, cache, layer_index)
+    )
+
+
+def _apply_layers(
+    llama: Llama,
+    layers: range,
+    x: torch.Tensor,
+    attention: Attention,
+    checkpointed: bool = False,
+    *,
+    trims: bool = False,
+) -> torch.Tensor:
+    """Pass packed states [R, hidden] through these layers. With ``trims``, a large pass trims the heap at each."""
 
     def apply_layer(x: torch.Tensor, layer_index: int) -> torch.Tensor:
         layer = llama.layers[layer_index]
-        qkv = tokens.padded(llama.apply(layer.qkv, _apply_rms_norm(x, layer.attention_norm, llama.eps)))
-        attended = llama.apply(
-            layer.out, tokens.packed(_compute_attention(llama, qkv, rotation, bias, cache, layer_index))
-        )
+        qkv = llama.apply(layer.qkv, _apply_rms_norm(x, layer.attention_norm, llama.eps))
+        attended = llama.apply(layer.out, attention(qkv, layer_index))
         x = torch.add(x, attended, alpha=llama.multipliers.residual)
         gated = _project_gated(
             llama, layer.down, llama.apply(layer.gate_up, _apply_rms_norm(x, layer.mlp_norm, llama.eps))
@@ -387,7 +430,7 @@ def _apply_layers(
         return torch.add(x, gated, alpha=llama.multipliers.residual)
 
     for layer_index in layers:
-        if llama.is_wide and (layer_index == 0 or (new > 1 and len(x) > FEW_TOKENS)):
+        if llama.is_wide and (layer_index == 0 or (trims and len(x) > FEW_TOKENS)):
             trim_heap()
         x = checkpoint_layer(apply_layer, x, layer_index) if checkpointed else apply_layer(x, layer_index)
     return x

@@ -14,11 +14,19 @@ from os.path import commonprefix
 import torch
 
 from symphony_fl.learning.model.forward import BudgetedForward, KeptSequence
+from symphony_fl.learning.model.llama_forward import Tail
 from symphony_fl.learning.model.memory_budget import get_host_budget
 from symphony_fl.learning.skipped import LogitsNotFinite
 
 MAX_KEPT_BYTES = 1 << 30  # of the keys and values of the sequences besides the selected one
 KEPT_SHARE = 0.125  # of the memory budget, if that is less
+
+
+def count_kept_tokens(forward: BudgetedForward) -> int:
+    """Return the number of tokens that the sequences besides the selected one may have together."""
+    shape = forward.shape
+    room = min(MAX_KEPT_BYTES, KEPT_SHARE * get_host_budget())
+    return int(room // max(1, shape.layers * shape.cache_width * shape.item_size))
 
 
 class SequenceReader:
@@ -35,10 +43,9 @@ class SequenceReader:
         """Continue the last sequence with this key, and forget the oldest others beyond the memory limit."""
         sequences = self._sequences
         self._kept = sequences.pop(key, KeptSequence())
-        shape = self._forward.shape
-        room = min(MAX_KEPT_BYTES, KEPT_SHARE * get_host_budget())
+        room = count_kept_tokens(self._forward)
         for other in reversed(list(sequences)):
-            room -= len(sequences[other].ids) * shape.layers * shape.cache_width * shape.item_size
+            room -= len(sequences[other].ids)
             if room < 0 or not (self.can_crop and sequences[other].ids):
                 del sequences[other]
         sequences[key] = self._kept
@@ -51,21 +58,27 @@ class SequenceReader:
         """Return the final states of the last `count` tokens."""
         kept = self._kept
         self._crop(min(len(commonprefix([kept.ids, list(ids)])), len(ids) - count))
-        device = self._forward.device
         start = len(kept.ids)
-        new = torch.tensor([ids[start:]], device=device)
-        positions = torch.arange(start, len(ids), device=device)[None]
-        kept.ids = []  # in case that the pass fails
-        states = self._forward.states(new, new.new_ones(1, len(ids)), positions, kept.cache)
+        states = self._read_tail(Tail(ids[start:], start, kept.cache))
         kept.ids = list(ids)
-        return states[0, -count:]
+        return states[-count:]
 
     def project(self, states: torch.Tensor) -> torch.Tensor:
         """Return the log-probabilities [N, V] of final states. Raises LogitsNotFinite."""
-        logprobs = self._forward.project(states).log_softmax(dim=-1)
+        logprobs = self._compute_logits(states).log_softmax(dim=-1)
         if logprobs[:, 0].isnan().any():
             raise LogitsNotFinite("the model's logits are not finite")
         return logprobs
+
+    def _read_tail(self, tail: Tail) -> torch.Tensor:
+        try:
+            return self._forward.read_tails([tail])[0]
+        except BaseException:
+            self._kept.ids = []  # only some layers may have grown
+            raise
+
+    def _compute_logits(self, states: torch.Tensor) -> torch.Tensor:
+        return self._forward.project(states)
 
     def _crop(self, length: int) -> None:
         kept = self._kept

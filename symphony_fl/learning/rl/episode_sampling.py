@@ -2,7 +2,7 @@
 
 All episodes write a turn, then their tools run, and then the model reads the results. Episodes with the same tokens so
 far share a row of the cache. One that waits for the others reads padding, which leaves a gap in its row.
-Models that cannot skip gaps read their episodes again at each turn. Checked episodes are played one by one instead.
+Models that cannot skip gaps read their episodes again at each turn. A checked episode has a reader of its own instead.
 
 Shapes: B episodes, S distinct ones, T tokens after the prompt, V vocabulary.
 """

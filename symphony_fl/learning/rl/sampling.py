@@ -31,6 +31,7 @@ from symphony_fl.learning.model.forward import (
     Forward,
 )
 from symphony_fl.learning.model.forward_choice import forward_of
+from symphony_fl.learning.model.reader_group import read_together
 from symphony_fl.learning.model.sequence_reader import SequenceReader
 from symphony_fl.learning.model.tokenizer import Tokenizer, left_padded
 from symphony_fl.learning.prompts.context import prompt_tokens, readable
@@ -232,10 +233,16 @@ def _play(
     )
     _check_length(prompt_ids.shape[1], uniforms_BT.shape[1], forward.context)
     ends = {tokenizer.eos_token_id, *end_ids, *episodes[0].scenario.format.end_ids}
-    for row, episode in enumerate(episodes if is_checked else ()):
-        with open_reader(forward, len(episode.prompt_ids) + EPISODE_ROOM) as reader:
-            is_over = partial(observe, row, []) if observe else bool
-            play_checked(reader, episode, uniforms_BT.shape[1], ends, is_over)
+    if is_checked:
+        assert isinstance(forward, BudgetedForward)
+        length = prompt_ids.shape[1] + EPISODE_ROOM
+        play = partial(play_checked, limit=uniforms_BT.shape[1], ends=ends)
+        jobs = [
+            partial(play, episode=episode, is_late=partial(observe, row, []) if observe else bool)
+            for row, episode in enumerate(episodes)
+        ]
+        with _pack_weights(forward, length):
+            read_together(forward, jobs, length)
     while rows := [row for row, episode in enumerate(episodes) if not episode.ending]:
         tokens = _reserve_room([episodes[row] for row in rows], uniforms_BT.shape[1], padding)
         with _pack_weights(forward, sum(tokens.widths)):

@@ -1,5 +1,7 @@
 """A cached reader gives the results of reading each sequence anew."""
 
+from functools import partial
+
 import numpy as np
 import pytest
 import torch
@@ -7,6 +9,7 @@ from random_models import save_random_model
 
 from symphony_fl.learning.model import sequence_reader
 from symphony_fl.learning.model.adapters import get_policy
+from symphony_fl.learning.model.reader_group import MAX_READERS, read_together
 from symphony_fl.learning.rl.sampling import open_reader
 from symphony_fl.tools.speculation import Draft, extend_draft
 
@@ -61,6 +64,61 @@ def test_guesses_do_not_change_the_tokens(policy):
 
     plain = write(lambda ids: [])
     assert write(lambda ids: plain[len(ids) :]) == write(lambda ids: [*plain[len(ids) :][:2], 3, 3]) == plain
+
+
+def test_a_group_reads_what_each_reader_would(policy):
+    rng = np.random.default_rng(0)
+    results = []
+
+    def converse(reader, key, steps):
+        ids = IDS[::key]
+        for kept, count in steps:
+            reader.select(key)
+            ids = [*ids[:kept], *rng.integers(4, 30, count).tolist()]
+            results.append((ids, reader.read(ids, count)))
+
+    jobs = [
+        partial(converse, key=(1, 1, -1)[index % 3], steps=rng.integers(1, (12, 4), (index % 5, 2)).tolist())
+        for index in range(2 * MAX_READERS)
+    ]
+    with torch.no_grad():
+        read_together(policy.forward(train=False), jobs, 32)
+    assert len(results) == sum(len(job.keywords["steps"]) for job in jobs)
+    for ids, rows in results:
+        torch.testing.assert_close(rows, read_anew(policy, ids)[-len(rows) :], atol=2e-3, rtol=0)
+
+
+def test_a_group_reads_its_prompt_once_and_shares_the_passes(tmp_path, monkeypatch):
+    forward = load(tmp_path, "llama").forward(train=False)
+    passes = []
+    read_tails = forward.read_tails
+    monkeypatch.setattr(
+        forward,
+        "read_tails",
+        lambda tails: passes.append([len(one.ids) for one in tails]) or read_tails(tails),
+    )
+
+    def converse(reader, token):
+        reader.select("")
+        reader.read([*IDS, token])
+        reader.read([*IDS, token, 5, 6])
+
+    with torch.no_grad():
+        read_together(forward, [partial(converse, token=token) for token in (20, 21, 22)], 32)
+    assert passes == [[len(IDS) + 1], [2, 1, 1], [2, 2]]
+
+
+def test_a_failure_in_a_group_leaves_the_kept_sequence_usable(tmp_path):
+    policy = load(tmp_path, "llama")
+
+    def converse(reader, token):
+        reader.select("")
+        reader.read([*IDS, 20])
+        reader.read([*IDS, 20, token])
+
+    with torch.no_grad(), pytest.raises(IndexError):
+        read_together(policy.forward(train=False), [partial(converse, token=one) for one in (5, 10**6)], 32)
+    torch.testing.assert_close(read(policy, IDS), read_anew(policy, IDS)[-1:], atol=2e-3, rtol=0)
 
 
 def test_a_request_reads_only_its_new_tokens(tmp_path, monkeypatch):

@@ -35,10 +35,10 @@ def reads(monkeypatch):
     seen = []
     apply_layers = llama_forward._apply_layers
 
-    def record(llama, layers, x, mask, positions, cache, checkpointed):
-        if isinstance(cache, prefix_cache.RecordingKeyValues):
+    def record(llama, layers, *rest, **options):
+        if len(layers) < len(llama.layers):
             seen.append(layers)
-        return apply_layers(llama, layers, x, mask, positions, cache, checkpointed)
+        return apply_layers(llama, layers, *rest, **options)
 
     monkeypatch.setattr(llama_forward, "_apply_layers", record)
     return seen
