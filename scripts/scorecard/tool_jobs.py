@@ -25,11 +25,11 @@ CONTROLS = {
     "trained writer": ("selfplay.weight=1",),
     "four members": ("agents=4",),
     "four members, sparse signs of A": ("agents=4", "learner.freeze_b=true"),
-    "four members, more signs of A and longer steps": (
+    "four members, 1.8% of the signs of A, at the dense rate": (
         "agents=4",
-        "learner.freeze_b=true",
-        "exchange.selection.density=0.024",
-        "learner.learning_rate=0.0008",
+        "learner={optimizer: whitened, freeze_b: true, learning_rate: 0.000045}",
+        "exchange.selection={name: topk, density: 0.018}",
+        "exchange.rule={match_rate: false, eta: 3.3, decay: 0.2}",
     ),
     "four members, GRPO and the shared reward": ("agents=4", "learner.prompts=4"),
     "four members, GRPO and the local reward": ("agents=4", "learner.prompts=4", "reward=local"),
