@@ -4,6 +4,6 @@ jobs.py            the jobs, their data and their controls; tool_jobs.py: those 
 alternatives.py    methods that a user could choose instead
 runs.py            one run, as a record; cpu_time.py: its cost
 records.py         stored records and their scores
-page.py            the table and the figure; by_tool.py: scores by tool
+page.py            the table and the figure; by_tool.py: scores by tool; by_turn.py: people's dialogues
 by_database.py     the controls of jobs with databases; gsm8k.py: the rewards of word problems
 """

@@ -14,6 +14,7 @@ from zlib import crc32
 
 from scripts.measure import ROOT
 from scripts.scorecard.alternatives import answer_untrained, classify_linearly, tag_linearly, write_plain_sql
+from scripts.scorecard.by_turn import MEMBERS, STARTER, STARTS, prepare_catalogue, prepare_dialogues
 from scripts.scorecard.gsm8k import FORMAT_ONLY, prepare_gsm8k
 from scripts.scorecard.records import POOLED, SINGLE, Record, write_rows
 from scripts.scorecard.tool_jobs import (
@@ -37,6 +38,9 @@ DATASETS = {  # by folder
     "and all_csv/ of wenhuchen/Table-Fact-Checking (Chen et al., 2020)",
     "home": "requests.jsonl and more.jsonl: the sentences of tests/en in OHF-Voice/intents 2026.6.1 (CC BY 4.0) that "
     "fit a tool of examples/home, with the columns request, tool and arguments; it also needs banking77 and nq-open",
+    "dialogues": "report/tools.json and report/rows.jsonl: twelve services of the development split of "
+    "google-research-datasets/dstc8-schema-guided-dialogue (Rastogi et al., 2020) as tools, and turns in the format of "
+    "scripts/measure/dialogues.py",
     "nq-open": "NQ-open.dev.jsonl of google-research-datasets/natural-questions (Lee et al., 2019)",
     "spider": "dev.json and database/ of Spider 1.0 (Yu et al., 2018)",
     "defog": "the databases academic, atis, geography, restaurants and scholar of defog-ai/defog-data as SQLite files, "
@@ -74,6 +78,7 @@ class Job:
     options: tuple[str, ...] = ()  # that define the job
     alternative: Alternative | None = RIDGE_HEAD  # without one, the start is the alternative
     is_by_tool: bool = False  # scores are means over tools
+    is_by_turn: bool = False  # the test follows the run; see `by_turn.py`
 
     @property
     def is_default(self) -> bool:
@@ -276,6 +281,22 @@ JOBS = {
         options=(f"tasks.system={APPS_PROMPT}",),
         alternative=None,
         is_by_tool=True,
+    ),
+    "dialogues": Job(
+        "Twelve tools",
+        "dialogues",
+        partial(prepare_granite, prepare_dialogues),
+        STARTS | MEMBERS,
+        alternative=None,
+        is_by_turn=True,
+    ),
+    "catalogue": Job(
+        "The same among 150 tools",
+        "dialogues",
+        partial(prepare_granite, prepare_catalogue),
+        {STARTER: STARTS[STARTER]},
+        alternative=None,
+        is_by_turn=True,
     ),
     "private": Job("Seven labels at ε = 8", "snips", prepare_snips, options=("privacy.epsilon=8",)),
     "private-grpo": Job(

@@ -9,7 +9,7 @@ import numpy as np
 from matplotlib.figure import Figure
 
 from scripts.measure.paired import compute_margin, describe_difference
-from scripts.scorecard import by_tool
+from scripts.scorecard import by_tool, by_turn
 from scripts.scorecard.by_database import describe_owners
 from scripts.scorecard.jobs import DATASETS, JOBS
 from scripts.scorecard.records import (
@@ -43,7 +43,7 @@ Processors differ as much, so times compare only roughly.
 | Job | Rows | Before | After | Difference | Seed: minutes | MB sent per agent | Commit |
 |---|---|---|---|---|---|---|---|
 {rows}
-{tools}
+{turns}{tools}
 ## Reproduce a row
 
 <!-- not run: needs the data and takes hours -->
@@ -124,11 +124,25 @@ def render_tools(records: list[Record]) -> str:
     return by_tool.HEADER + "\n".join(rows) + "\n" if rows else ""
 
 
+def render_turns(records: list[Record]) -> str:
+    """Return the section of the jobs on people's dialogues; empty without a record."""
+    rows = []
+    for name, job in JOBS.items():
+        if not (job.is_by_turn and select_runs(records, name, DEFAULTS)):
+            continue
+        starters = select_runs(records, name, by_turn.STARTER)
+        for arm in (DEFAULTS, *job.arms):
+            label = f"**{job.title}** (`{name}`)" if arm == DEFAULTS else f"control: {arm}"
+            lines = [by_turn.render_row(label, run, starters) for run in select_runs(records, name, arm)]
+            rows += lines or [f"| {label} | not measured | | | | | | | |"]
+    return by_turn.HEADER + "\n".join(rows) + "\n" if rows else ""
+
+
 def render_page(records: list[Record]) -> str:
     """Return the Markdown page of the jobs whose defaults have a record."""
     rows = []
     for name, job in JOBS.items():
-        if job.is_by_tool:
+        if job.is_by_tool or job.is_by_turn:
             continue
         labels = {
             DEFAULTS: f"**{job.title}** (`{'`, `'.join([name, *job.options])}`)",
@@ -143,12 +157,21 @@ def render_page(records: list[Record]) -> str:
             elif defaults:
                 rows.append(f"| {label} | | | not measured | | | | |")
     datasets = [f"- `{folder}/`: {text}" for folder, text in DATASETS.items()]
-    return _PAGE.format(rows="\n".join(rows), tools=render_tools(records), datasets="\n".join(datasets))
+    return _PAGE.format(
+        rows="\n".join(rows),
+        turns=render_turns(records),
+        tools=render_tools(records),
+        datasets="\n".join(datasets),
+    )
 
 
 def draw_figure(records: list[Record]) -> Figure:
     """Plot the score of each job on the defaults before and after training, and its alternative's."""
-    names = [name for name, job in JOBS.items() if job.is_default and select_runs(records, name, DEFAULTS)]
+    names = [
+        name
+        for name, job in JOBS.items()
+        if job.is_default and not job.is_by_turn and select_runs(records, name, DEFAULTS)
+    ]
     figure = Figure(figsize=(9, 1.1 + 0.33 * len(names)), layout="constrained")
     axes = figure.subplots()
     for index, name in enumerate(names):

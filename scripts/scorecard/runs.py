@@ -12,6 +12,7 @@ import symphony_fl as sf
 from scripts.measure import ROOT
 from scripts.scorecard.by_database import describe_questions, plan_pooled
 from scripts.scorecard.by_tool import describe_rows
+from scripts.scorecard.by_turn import score_turns
 from scripts.scorecard.cpu_time import measure_cpu
 from scripts.scorecard.jobs import DATASETS, JOBS, MODEL
 from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, POOLED, SINGLE, Record, select_runs, write_rows
@@ -102,6 +103,25 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
             sf.resume(folder, ["limits.minutes=0"])
     cpu_minutes = round(meter.read_seconds() / 60, 1)
     result, recipe = read_result(folder), sf.load_recipe(str(folder / "recipe.json"))
+    record = {
+        "job": name,
+        "arm": arm,
+        "seed": seed,
+        "commit": commit,
+        "rounds": recipe.rounds,
+        "cpu_minutes": cpu_minutes,
+        "cores": count_cores(),
+        "autocast": uses_autocast(recipe),
+        "bytes": round(result["bytes_sent_per_agent"]),
+        "settings": select_settings(recipe),
+    }
+    if job.is_by_turn:
+        return record | score_turns(folder, recipe, data / job.dataset, arm)
+    return record | read_evaluations(folder, recipe) | (describe_rows(recipe) if job.is_by_tool else {})
+
+
+def read_evaluations(folder: Path, recipe: Recipe) -> Record:
+    """Return the results of a run's first and last evaluation."""
     events = sorted(
         History(folder / "history.jsonl").events("evaluate"), key=lambda one: (one.round, one.agent)
     )
@@ -111,16 +131,6 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
     tested = slice(len(questions["clusters"]) if questions else None)  # a pooled learner answers a few more
     return (
         {
-            "job": name,
-            "arm": arm,
-            "seed": seed,
-            "commit": commit,
-            "rounds": recipe.rounds,
-            "cpu_minutes": cpu_minutes,
-            "cores": count_cores(),
-            "autocast": uses_autocast(recipe),
-            "bytes": round(result["bytes_sent_per_agent"]),
-            "settings": select_settings(recipe),
             "details": {
                 key: [round(one.metrics.get(key, 0.0), 3) for one in (events[0], events[-1])]
                 for key in events[-1].metrics
@@ -136,7 +146,6 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
         }
         | questions
         | ({"larger": larger} if larger else {})
-        | (describe_rows(recipe) if job.is_by_tool else {})
     )
 
 

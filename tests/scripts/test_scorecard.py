@@ -38,6 +38,7 @@ from symphony_fl.stored.added_options import fill_added_options
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 RECORDS = read_records(ROOT / "docs")
+TOOL_JOBS = [name for name, job in JOBS.items() if job.is_by_tool or job.is_by_turn]
 
 
 def write_assistant(folder):
@@ -73,14 +74,16 @@ def write_facts(folder):
     return folder / "rows.csv", {"rewards": [f"{ROOT}/scripts/convert_jobs.py:state_fact"]}
 
 
-def write_tools(folder):
-    (folder / "tools.json").write_text(json.dumps([{"name": "ring"}]))
+def write_tools(folder, count=1):
+    (folder / "tools.json").write_text(json.dumps([{"name": f"ring_{n}"} for n in range(count)]))
     return None, {"tools": [str(folder / "tools.json")]}
 
 
 STAND_INS = {
     "home": write_tools,
     "apps": write_tools,
+    "dialogues": write_tools,
+    "catalogue": partial(write_tools, count=150),
     "gsm8k-granite": write_facts,
     "banking77": partial(write_labels, count=77),
     "slurp": write_slots,
@@ -95,8 +98,7 @@ STAND_INS = {
     **dict.fromkeys(("private", "private-grpo"), write_labels_with_test),
 }
 FITTED = {  # to the machine and the data
-    "home": ("max_new_tokens",),
-    "apps": ("max_new_tokens",),
+    **dict.fromkeys(TOOL_JOBS, ("max_new_tokens",)),
     "gsm8k-granite": ("max_new_tokens",),
     "private": ("supervised", "max_new_tokens"),
     "private-grpo": ("prompts", "learning_rate", "max_new_tokens"),
@@ -110,7 +112,7 @@ FITTED = {  # to the machine and the data
 @pytest.mark.parametrize("job", sorted({record["job"] for record in RECORDS if "settings" in record}))
 def test_the_recorded_settings_are_the_planned_ones(job, tmp_path, monkeypatch):
     """If this fails, delete the job's records and run it again."""
-    scale, layers = (0.02, 28) if job.endswith("-granite") or JOBS[job].is_by_tool else (0.19, 30)
+    scale, layers = (0.02, 28) if job.endswith("-granite") or job in TOOL_JOBS else (0.19, 30)
     monkeypatch.setattr("symphony_fl.training.scaling.read_weight_scale", lambda *_: scale)
     monkeypatch.setattr(
         "symphony_fl.training.adjustments.targets.read_model_shape", lambda _: SimpleNamespace(layers=layers)
@@ -138,7 +140,7 @@ def test_the_recorded_settings_are_the_planned_ones(job, tmp_path, monkeypatch):
 def omit_fitted(job, settings):
     """Return the settings without those that depend on the machine, the data, or the tools and their template."""
     learner = {key: value for key, value in settings["learner"].items() if key not in FITTED.get(job, ())}
-    return settings | {"learner": learner, "rows": {} if JOBS[job].is_by_tool else settings["rows"]}
+    return settings | {"learner": learner, "rows": {} if job in TOOL_JOBS else settings["rows"]}
 
 
 def test_the_page_shows_the_records():
@@ -177,6 +179,16 @@ def test_a_control_keeps_the_rounds_and_precision_of_the_defaults(autocast, adde
     run = {"job": "home", "arm": DEFAULTS, "rounds": 7, "autocast": autocast, "settings": {}}
     expected = [*JOBS["home"].options, "rounds=7", "agents=4", "strategy=isolated", *added]
     assert list_overrides("home", "isolated", [run]) == expected
+
+
+def test_turns_are_compared_with_the_starter():
+    run = {"job": "dialogues", "seed": 0, "commit": "abc", "cpu_minutes": 3, "bytes": 0}
+    run |= {"kinds": "0012", "clusters": [0, 1, 2, 3]}
+    records = [
+        run | {"arm": DEFAULTS, "after": ["1110"]},
+        run | {"arm": "the starter", "after": ["1010"], "seed": 1},
+    ]
+    assert "| 0.750 ± 0.490 | +25.0 ± 49.0 | 2 of 2 | 1 of 1 | 0 of 1 | 0: 3 CPU" in render_page(records)
 
 
 def test_paraphrases_do_not_narrow_an_interval():
