@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 from symphony_fl.config.options import Recipe
@@ -43,6 +44,9 @@ def build_model_shape(metadata: ModelMetadata, recipe: Recipe) -> ModelShape:
         quantization=model.quantization,
         adapter_parameters=metadata.estimate_adapter_parameters(rank, adapter.targets),
     )
+    if 0 < adapter.layers < shape.layers and shape.hidden >= PACKED_FROM:
+        is_float32 = (model.dtype, model.quantization) == ("float32", "none")
+        shape = replace(shape, caches_prefixes=is_float32 and _has_plain_layers(metadata.config))
     return shape.add_autocast_copies() if uses_autocast(recipe) else shape
 
 

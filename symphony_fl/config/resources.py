@@ -28,8 +28,8 @@ class Resources:
     devices: tuple[str, ...] = ()
 
     def describe(self) -> str:
-        """Return a phrase such as "2 threads and 2.5 GB"."""
-        memory = f"{self.memory / 1e9:.3g} GB" if self.memory else "a share of the accelerator's memory"
+        """Return a phrase such as "2 threads and up to 2.5 GB"."""
+        memory = f"up to {self.memory / 1e9:.3g} GB" if self.memory else "a share of the accelerator's memory"
         return f"{self.threads} thread{'s' if self.threads != 1 else ''} and {memory}"
 
 

@@ -232,4 +232,4 @@ def test_the_flags_of_up_reach_the_agent(tmp_path: Path) -> None:
     finally:
         network.close()
     log = (device / "logs" / "agent.log").read_text()
-    assert "2 threads and 0.12 GB" in log and "needs about" in log
+    assert "2 threads and up to 0.12 GB" in log and "needs about" in log

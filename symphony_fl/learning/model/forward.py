@@ -178,6 +178,7 @@ class LlamaForward(BudgetedForward):
         if llama.autocast:
             shape = shape.add_autocast_copies()
         width = 6 * hidden + 3 * llama.heads * llama.head_size + 2 * inner
+        shape = replace(shape, caches_prefixes=llama.count_frozen_layers() > 0)
         return replace(shape, activation_width=width, context_width=shape.cache_width, pair_width=0)
 
     def read_rows(

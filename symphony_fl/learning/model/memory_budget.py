@@ -1,7 +1,7 @@
 """The memory budget of a process, and estimates of a pass through a model. Imports no torch.
 
-The budget covers the runtime, the weights, the adapter's state and one pass. The estimates depend only on shapes, so
-equal budgets give equal micro-batches and reproducible results.
+The budget covers the runtime, the weights, the adapter's state, cached prefixes and one pass. The estimates depend
+only on shapes, so equal budgets give equal micro-batches and reproducible results.
 """
 
 from __future__ import annotations
@@ -27,6 +27,10 @@ CPU_PASS_BYTES = 3 << 30
 CPU_PASS_TOKENS = 1024
 PACKED_FROM = 256  # the hidden size from which a model counts as wide; SmolLM2 has 576, the toy model 96
 QUERY_BLOCK = 1024  # longer inputs attend in blocks, which skip the keys after them
+# Of `prefix_cache.py`
+MIN_PREFIX = 384  # tokens; above `packed_linear.MAX_ROWS`, so that decoding and training round a prefix alike
+MAX_PREFIX = 4096
+CACHED_PREFIXES = 3  # per model: the frozen layers, the current adapter and a reference
 # Their frequencies are the same for every input; "dynamic" and "longrope" change them with its length.
 PLAIN_ROPE_TYPES = ("default", "linear", "llama3", "yarn")
 
@@ -49,6 +53,7 @@ class ModelShape:
     pair_width : saved per pair of query and key.
     state_width : recurrent state per row.
     packed_bytes : size of the weights' copy for decoding (`packed_linear.py`), or 0 where there is none.
+    caches_prefixes : whether its passes keep the start of a long sequence (`prefix_cache.py`).
     """
 
     layers: int
@@ -63,6 +68,7 @@ class ModelShape:
     packed_bytes: int = 0
     item_size: int = 4
     device: str = "cpu"
+    caches_prefixes: bool = False
 
     @classmethod
     def from_config(
@@ -187,9 +193,18 @@ def _estimate_row_bytes(shape: ModelShape, tokens: int) -> int:
     )
 
 
+def _estimate_prefix_bytes(shape: ModelShape, tokens: int) -> int:
+    """Estimate the bytes of the cached prefixes of sequences with ``tokens`` tokens."""
+    if not shape.caches_prefixes or tokens <= MIN_PREFIX:
+        return 0
+    width = shape.layers * shape.cache_width + shape.hidden
+    return CACHED_PREFIXES * min(tokens, MAX_PREFIX) * width * shape.item_size
+
+
 def estimate_minimum_bytes(shape: ModelShape, tokens: int) -> int:
     """Estimate the smallest budget that can sample and train a sequence of ``tokens`` tokens."""
-    return shape.resident_bytes + _estimate_logit_bytes(shape, MIN_CHUNK) + _estimate_row_bytes(shape, tokens)
+    kept = shape.resident_bytes + _estimate_prefix_bytes(shape, tokens)
+    return kept + _estimate_logit_bytes(shape, MIN_CHUNK) + _estimate_row_bytes(shape, tokens)
 
 
 def check_fit(shape: ModelShape, tokens: int, budget: int) -> None:
@@ -262,7 +277,7 @@ def plan_memory(shape: ModelShape, tokens: int = 0) -> MemoryPlan:
     Fitting a sequence of ``tokens`` tokens takes priority over speed.
     """
     budget = _budget or shape.resident_bytes + _read_spare_bytes(shape.device)
-    available = max(0, budget - shape.resident_bytes)
+    available = max(0, budget - shape.resident_bytes - _estimate_prefix_bytes(shape, tokens))
     spare = available - _estimate_row_bytes(shape, tokens)
     wanted = max(EFFICIENT_CHUNK, (1 << 22 if shape.device == "cpu" else 1 << 27) // shape.vocabulary)
     chunk = max(MIN_CHUNK, min(wanted, spare // 4 // _estimate_logit_bytes(shape, 1)))

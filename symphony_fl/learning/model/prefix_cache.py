@@ -15,11 +15,9 @@ import torch
 from torch.utils.weak import WeakIdKeyDictionary
 
 from symphony_fl.learning.model.key_values import KeyValues
+from symphony_fl.learning.model.memory_budget import CACHED_PREFIXES, MAX_PREFIX, MIN_PREFIX
 
-MIN_TOKENS = 384  # above `packed_linear.MAX_ROWS`, so that decoding and training round a prefix alike
-MAX_TOKENS = 4096
 BLOCK = 64  # prefixes of nearly the same length share an entry
-ENTRIES = 3  # per model: the frozen layers, the current adapter and a reference
 
 _entries: Any = WeakIdKeyDictionary()  # type: ignore[no-untyped-call]
 
@@ -112,12 +110,12 @@ def measure_prefix(mask: torch.Tensor, new: int, limit: int = 0) -> int:
 
     A `limit` above 0 bounds the length.
     """
-    if len(mask) > 1 or mask.shape[-1] != new or new <= MIN_TOKENS:
+    if len(mask) > 1 or mask.shape[-1] != new or new <= MIN_PREFIX:
         return 0
     seen_by_last = mask.reshape(-1, new)[-1, :-1]
     common = int(seen_by_last.long().cumprod(dim=0).sum())
-    length = min(common, limit or common, MAX_TOKENS) // BLOCK * BLOCK
-    return length if length >= MIN_TOKENS else 0
+    length = min(common, limit or common, MAX_PREFIX) // BLOCK * BLOCK
+    return length if length >= MIN_PREFIX else 0
 
 
 def load_prefix(weight: torch.Tensor, key: Hashable, read: Callable[[], Prefix]) -> Prefix:
@@ -126,6 +124,6 @@ def load_prefix(weight: torch.Tensor, key: Hashable, read: Callable[[], Prefix])
     with torch.no_grad():
         prefix = entries.pop(key, None) or read()
     entries[key] = prefix
-    for stale in list(entries)[:-ENTRIES]:
+    for stale in list(entries)[:-CACHED_PREFIXES]:
         entries.pop(stale, None)
     return prefix

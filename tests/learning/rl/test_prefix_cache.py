@@ -1,5 +1,8 @@
 """A long prefix is read as rarely as possible, and the scores and gradients stay those of separate rows."""
 
+from dataclasses import replace
+from itertools import chain
+
 import numpy as np
 import pytest
 import torch
@@ -21,7 +24,7 @@ ADAPTED = range(1, 2)
 @pytest.fixture(autouse=True, params=["tree", "cache"])
 def layout(request, monkeypatch):
     """Make `START` a long prefix, whose rows are read as a tree or through a key-value cache."""
-    monkeypatch.setattr(prefix_cache, "MIN_TOKENS", PREFIX_TOKENS)
+    monkeypatch.setattr(prefix_cache, "MIN_PREFIX", PREFIX_TOKENS)
     monkeypatch.setattr(prefix_cache, "BLOCK", PREFIX_TOKENS)
     monkeypatch.setattr(llama_forward, "SHORT_BLOCK", 3)
     monkeypatch.setattr(shared_prompts, "MIN_SHARED_PREFIX", PREFIX_TOKENS)
@@ -75,6 +78,24 @@ def test_passes_without_gradient_reuse_the_prefix_of_their_adapter(policy, reads
             assert measure_error(actual, compute_reference_logprobs(policy, rows)) < 1e-5
     assert reads.count(FROZEN) == 1
     assert reads.count(ADAPTED) == 2
+
+
+def test_the_memory_plan_covers_the_cached_prefixes(policy):
+    shape = policy.forward(train=False).shape
+    ids = torch.arange(2 * memory_budget.MIN_PREFIX)[None] % 20
+    first = policy.get()
+    with torch.no_grad():
+        for factor in range(2 * memory_budget.CACHED_PREFIXES):
+            policy.set(factor * first)
+            forward = policy.forward(train=False)
+            forward.states(ids, torch.ones_like(ids), torch.arange(ids.shape[1])[None], forward.new_cache())
+    prefixes = prefix_cache._entries[forward.llama.embedding].values()
+    held = sum(tensor.nbytes for one in prefixes for tensor in (one.states, *chain(*one.layers)))
+    planned, without = (
+        memory_budget.estimate_minimum_bytes(one, ids.shape[1])
+        for one in (shape, replace(shape, caches_prefixes=False))
+    )
+    assert held <= planned - without < 1.5 * held
 
 
 def test_a_cached_prefix_changes_no_bit(policy):
