@@ -238,12 +238,22 @@ JOBS = {
         {"only the format is rewarded": FORMAT_ONLY},
         alternative=None,
     ),
-    "wikisql": Job("Questions about one table", "wikisql", prepare_wikisql, alternative=LOWER_CASE_GRANITE),
+    "wikisql": Job(
+        "Questions about one table",
+        "wikisql",
+        prepare_wikisql,
+        {DENSE_SIGNS: DENSE},
+        alternative=LOWER_CASE_GRANITE,
+    ),
     "spider": Job(
         "Questions about several tables",
         "spider",
         prepare_spider,
-        {"isolated": ("strategy=isolated", "tasks.validation=0"), POOLED: JOINING[POOLED], "cores": CORES},
+        {
+            "isolated": ("strategy=isolated", "tasks.validation=0"),
+            POOLED: JOINING[POOLED],
+            DENSE_SIGNS: DENSE,
+        },
         alternative=PLAIN_GRANITE,
     ),
     "spider-granite": Job(

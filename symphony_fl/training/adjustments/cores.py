@@ -75,7 +75,7 @@ def _can_be_sparse(facts: Facts, recipe: Recipe) -> bool:
 
 def _suits_cores(facts: Facts, draft: Draft) -> bool:
     recipe = draft.recipe
-    is_measured = len(facts.rows.labels) >= MIN_LABELS or facts.rows.metric == "json"
+    is_measured = len(facts.rows.labels) >= MIN_LABELS or facts.rows.metric in ("json", "sql")
     if not (is_measured and _can_be_sparse(facts, recipe)) or recipe.learner.prompts:
         return False
     if (recipe.model.dtype, recipe.model.quantization) != ("float32", "none"):  # others round too differently

@@ -38,7 +38,7 @@ signs:
   reason: A sparse update would undo the whitening, so agents send one bit for every parameter.
 
 cores:
-  when: Whitened steps on over 20 labels or JSON, with gossip and a float32 model, unless you set an option of the adapter, optimizer or selection
+  when: Whitened steps on over 20 labels, JSON or databases, with gossip and a float32 model, unless you set an option of the adapter, optimizer or selection
   values:
     adapter.kind: cores
     adapter.rank: 64
