@@ -25,10 +25,10 @@ CONTROLS = {
     "trained writer": ("selfplay.weight=1",),
     "four members": ("agents=4",),
     "four members, sparse signs of A": ("agents=4", "learner.freeze_b=true"),
-    "four members, 1.8% of the signs of A, at the dense rate": (
+    "four members, 2.4% of the signs of A, at 1.5 times the rate": (
         "agents=4",
-        "learner={optimizer: whitened, freeze_b: true, learning_rate: 0.000045}",
-        "exchange.selection={name: topk, density: 0.018}",
+        "learner={optimizer: whitened, freeze_b: true, learning_rate: 0.000068}",
+        "exchange.selection={name: topk, density: 0.024}",
         "exchange.rule={match_rate: false, eta: 3.3, decay: 0.2}",
     ),
     "four members, GRPO and the shared reward": ("agents=4", "learner.prompts=4"),

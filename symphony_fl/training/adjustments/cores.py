@@ -14,7 +14,6 @@ from symphony_fl.training.presets import select_parts
 
 MIN_LABELS = 21  # on seven labels, cores cost two points
 SCALE = 2.0  # alpha over the rank
-FROZEN_RATE = 1.5  # the factor of the learning rate if only A moves
 _USER_OPTIONS = (
     "adapter.kind",
     "adapter.rank",
@@ -56,8 +55,6 @@ def choose_sparse_factors(facts: Facts, draft: Draft) -> Iterator[Choice]:
     recipe = draft.recipe
     if getattr(recipe.learner, "freeze_b", False) and _can_be_sparse(facts, recipe):
         yield from select_parts("tools", "sparse")
-        rate = float(f"{FROZEN_RATE * recipe.learner.learning_rate:.2g}")
-        yield Choice("learner.learning_rate", rate, "The steps of A must also make the change of B.")
         yield from _choose_outer_step(facts)
 
 

@@ -97,7 +97,7 @@ sparse:
   when: Gossip with `learner.freeze_b`, unless you set an option of the adapter, optimizer or selection
   values:
     exchange.selection.name: topk
-    exchange.selection.density: 0.024
+    exchange.selection.density: 0.018
   reason: The start's B is a basis that all members share. Sparse signs of A keep most of the gain, while those of B undo it.
 
 held_out:

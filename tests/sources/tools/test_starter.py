@@ -59,7 +59,7 @@ def test_a_run_starts_from_the_starter_by_default(model, tools):
 
 def test_members_send_sparse_signs_of_a_if_they_freeze_a_trained_b(model, tools):
     members = plan(model, tools, "agents=2", "learner.freeze_b=true")
-    assert members.density == 0.024 and plan(model, tools, "agents=2").density == 1
+    assert members.density == 0.018 and plan(model, tools, "agents=2").density == 1
     assert not derive_alone(members).learner.freeze_b
     with pytest.raises(RecipeError, match="freeze_b: needs"):
         plan_episodes(model, [], "learner.freeze_b=true", agents=2, tools=tools)
