@@ -70,7 +70,10 @@ class Durations:
 
 
 class Costs(NamedTuple):
-    """The seconds of one token and of a decoding step, and the token counts of `_measure_lengths`."""
+    """The seconds of one token and of a decoding step, and the token counts of `_measure_lengths`.
+
+    If `held_prefixes` is above 0, a round reads the prefix that many times, and its training passes leave it out.
+    """
 
     token: float
     step: float
@@ -78,6 +81,7 @@ class Costs(NamedTuple):
     prompt: float
     completion: float
     longest: float
+    held_prefixes: int = 0
 
     def sample(self, prompts: float, samples: int = 1) -> float:
         """Return the seconds to generate `samples` completions for each of `prompts` prompts."""
@@ -128,7 +132,7 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
         recipe, Costs(token, step, *_measure_lengths(recipe, model))
     )
     sample = costs.sample
-    train = costs.train
+    train = (costs._replace(prefix=0) if costs.held_prefixes else costs).train
     options = recipe.tasks.rows[0]
     beams = max(1, options.candidates) if "candidates" in get_source(options).own_options else 1
 
@@ -144,6 +148,7 @@ def _estimate_cohort(recipe: Recipe, model: TextModel, on_devices: bool) -> Dura
     update = _estimate_pass_share(recipe) * (train(*group) + train(supervised)) + reference
     sampling = sample(*group) if learner.prompts else 0.0
     agent = learner.steps * (sampling + learner.inner_epochs * update)
+    agent += costs.held_prefixes * costs.prefix * token
     if recipe.privacy.epsilon:
         agent = learner.steps * _estimate_private_step(recipe, costs)
     if getattr(learner, "supervise", "") == "unsolved":

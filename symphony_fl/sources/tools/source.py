@@ -295,8 +295,11 @@ class Tools(Environments):
         skill = _build_skill(recipe)
         shown = len(skill.tool_names) if len(skill.tool_names) <= MAX_SHOWN or not skill.checks else RETRIEVED
         offered = len(skill.own_tools) if len(skill.own_tools) <= MAX_SHOWN else OFFERED
+        offers = 1 if len(skill.own_tools) <= MAX_SHOWN else recipe.learner.steps
+        is_held = recipe.selfplay.name == "requests" and not recipe.learner.prompts
         return costs._replace(
             prefix=costs.prefix * offered / shown,
+            held_prefixes=offers if is_held else 0,
             prompt=REQUEST_TOKENS + CALL_TOKENS,
             completion=DISTINCT_TOKENS,
             longest=CALL_TOKENS,

@@ -17,10 +17,12 @@ from symphony_fl.config.learning import RequestsOptions
 from symphony_fl.config.recipe import RecipeError
 from symphony_fl.launch.prebuild import download_models
 from symphony_fl.learning.model.model_check import ModelError
+from symphony_fl.learning.model.text_model import load_text_model
 from symphony_fl.learning.skills import SKILLS
 from symphony_fl.serving.finished_run import FinishedRun
 from symphony_fl.sources.tools.starter import adapter, location, teacher
 from symphony_fl.training.alternatives import derive_alone
+from symphony_fl.training.duration import estimate_durations
 from symphony_fl.training.plan import TrainRequest, plan_training
 
 SMALL = ("tasks.held_out=3", "learner.prompts=2", "learner.samples=2", "learner.supervised=3")
@@ -149,3 +151,12 @@ def test_code_from_a_bundle_finds_the_installed_data(tmp_path, monkeypatch):
     monkeypatch.setattr("sys.path", [])
     with pytest.raises(ModelError, match="install it"):
         location.find_data("shipped")
+
+
+def test_the_plan_reads_a_held_tool_list_once_per_round(model, tools):
+    def estimate(system, steps):
+        recipe = plan(model, tools, f"tasks.system={system}", f"learner.steps={steps}", "learner.prompts=0")
+        return estimate_durations(recipe, load_text_model(model)).round
+
+    one, four = (estimate("be brief " * 20, steps) - estimate("hello", steps) for steps in (1, 4))
+    assert 0 < one == pytest.approx(four)
