@@ -309,6 +309,14 @@ JOBS = {
         is_by_turn=True,
     ),
     "private": Job("Seven labels at ε = 8", "snips", prepare_snips, options=("privacy.epsilon=8",)),
+    "private-3": Job(
+        "Seven labels at ε = 3",
+        "snips",
+        prepare_snips,
+        {"cores": CORES},
+        ("privacy.epsilon=3",),
+        alternative=None,
+    ),
     "private-grpo": Job(
         "Seven labels by GRPO at ε = 8",
         "snips",

@@ -95,12 +95,13 @@ STAND_INS = {
         lambda folder: (DATA / "shop.sqlite", {}),
     ),
     **dict.fromkeys(("snips", "snips-granite", "cohorts"), write_labels),
-    **dict.fromkeys(("private", "private-grpo"), write_labels_with_test),
+    **dict.fromkeys(("private", "private-3", "private-grpo"), write_labels_with_test),
 }
 FITTED = {  # to the machine and the data
     **dict.fromkeys(TOOL_JOBS, ("max_new_tokens",)),
     "gsm8k-granite": ("max_new_tokens",),
     "private": ("supervised", "max_new_tokens"),
+    "private-3": ("supervised", "learning_rate", "max_new_tokens"),
     "private-grpo": ("prompts", "learning_rate", "max_new_tokens"),
     **dict.fromkeys(
         ("snips", "snips-granite", "banking77", "slurp", "reading", "reading-granite", "cohorts"),
