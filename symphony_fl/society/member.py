@@ -151,14 +151,15 @@ class Member:
 
     def wake(self, now: float) -> list[Action]:
         """Run the timers that are due, and return the pending actions."""
+        is_expecting = now < self._expected_until and not self.scores.keys() >= self._expected
         if self._directory is not None:
             if self._next_neighbour_lookup <= now:
-                is_expecting = now < self._expected_until and not self.scores.keys() >= self._expected
                 self._next_neighbour_lookup = now + (MEET if self.neighbours and not is_expecting else ALONE)
                 self._look_up((), 0, now)
             self._unsent += self._directory.wake(now)
         if self.registry is not None and self.registry.wake_at() <= now:
-            self._unsent += self.registry.wake(now)
+            # A lease that came before its agent was known here has been rejected.
+            self._unsent += self.registry.wake(now, is_urgent=is_expecting)
         actions = self._unsent + self._requester.wake(now, self.neighbours)
         self._unsent = []
         return actions

@@ -99,6 +99,28 @@ def test_an_expected_member_is_found_soon_after_it_registers(is_expected):
     assert network.sent["lookup"] == lookups
 
 
+def test_a_registry_soon_gets_the_leases_of_members_that_it_did_not_know():
+    network = InMemoryNetwork(lambda sender, to: 0.01, _solve, NOW)
+    known = [set(DIDS[:1]), *[set(DIDS)] * 4]
+    for number, dids in enumerate(known):
+        registry = Registry(
+            DIDS[number], DIDS[:3], lambda did, dids=dids: ("compute", "requester") * (did in dids)
+        )
+        parts = {
+            "directory": Directory(DIDS[:3], partial(_lease, number)),
+            "registry": registry if number < 3 else None,
+        }
+        network.join(Member(KEYS[number], partial(_offer, number), LinUCB(), dids.__contains__, **parts))
+    network.run_until(NOW + 10)
+    first = network.members[DIDS[0]]
+    assert first.registry.status(network.now)["agents"] == 1
+    known[0].update(DIDS)
+    first.expect_agents(DIDS, network.now)
+    network.join(first)
+    network.run_until(NOW + 22)
+    assert len(first.neighbours) == 4
+
+
 def test_losing_a_registry_loses_nothing(network: InMemoryNetwork) -> None:
     network.leave(DIDS[0])
     society = network.as_seen_by(DIDS[4])

@@ -83,20 +83,20 @@ class Registry:
         """Return the time at which `wake` is next due."""
         return self._compare_at
 
-    def wake(self, now: float) -> list[Send]:
+    def wake(self, now: float, *, is_urgent: bool = False) -> list[Send]:
         """Evict expired leases, schedule the next call, and return a summary message for another registry, if any.
 
         It lists the fingerprints of one of the `PAGES` partitions of the leases; partitions and registries take turns.
+        If `is_urgent`, there is a summary of each partition for each registry.
         """
         for lease in [lease for lease in self._leases.values() if not lease.matters(now)]:
             self._drop_lease(lease)
         self._compare_at = now + COMPARE
         if not self._others:
             return []
-        page = self._turn % PAGES
-        other = self._others[self._turn // PAGES % len(self._others)]
+        turns = range(PAGES * len(self._others)) if is_urgent else [self._turn]
         self._turn += 1
-        return [Send(other, "held", pack_message(page, b"".join(sorted(self._read_page(page)))))]
+        return list(map(self._summarize_page, turns))
 
     def find(self, skills: Collection[str], memory: int, now: float) -> list[Lease]:
         """Return up to `MAX_FOUND` live leases of agents with at least one of the skills and `memory` MiB.
@@ -131,6 +131,12 @@ class Registry:
         live = {agent for agent, lease in self._leases.items() if lease.holds(now)}
         skills = {skill: len(agents & live) for skill, agents in sorted(self._by_skill.items())}
         return {"agents": len(live), "skills": skills, "refused": dict(self.refused)}
+
+    def _summarize_page(self, turn: int) -> Send:
+        """Return the summary message of a comparison."""
+        page = turn % PAGES
+        other = self._others[turn // PAGES % len(self._others)]
+        return Send(other, "held", pack_message(page, b"".join(sorted(self._read_page(page)))))
 
     def _check_access(self, peer: str, kind: str) -> None:
         """Raise WrongKind, UnknownSender or WrongRole unless `peer` may send this kind of message.
