@@ -81,7 +81,7 @@ class Costs(NamedTuple):
     prompt: float
     completion: float
     longest: float
-    held_prefixes: int = 0
+    held_prefixes: float = 0
 
     def sample(self, prompts: float, samples: int = 1) -> float:
         """Return the seconds to generate `samples` completions for each of `prompts` prompts."""
