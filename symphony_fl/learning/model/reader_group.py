@@ -38,6 +38,16 @@ def read_together(
         return
     readers: list[_Member] = []
     readers += [_Member(forward, readers) for _ in range(count)]
+    try:
+        _serve_readers(forward, readers, work)
+    finally:
+        readers.clear()  # their cycle would keep the copied caches until the next garbage collection
+
+
+def _serve_readers(
+    forward: BudgetedForward, readers: Sequence[_Member], work: Callable[[SequenceReader], None]
+) -> None:
+    """Run `work` with each reader, and compute what they wait for until all have returned."""
     waiting: dict[greenlet, Tail | torch.Tensor] = {}
 
     def resume(worker: greenlet, value: object) -> None:

@@ -1,5 +1,6 @@
 """A cached reader gives the results of reading each sequence anew."""
 
+import weakref
 from functools import partial
 
 import numpy as np
@@ -98,7 +99,10 @@ def test_a_group_reads_its_prompt_once_and_shares_the_passes(tmp_path, monkeypat
         lambda tails: passes.append([len(one.ids) for one in tails]) or read_tails(tails),
     )
 
+    readers = []
+
     def converse(reader, token):
+        readers.append(weakref.ref(reader))
         reader.select("")
         reader.read([*IDS, token])
         reader.read([*IDS, token, 5, 6])
@@ -106,6 +110,7 @@ def test_a_group_reads_its_prompt_once_and_shares_the_passes(tmp_path, monkeypat
     with torch.no_grad():
         read_together(forward, [partial(converse, token=token) for token in (20, 21, 22)], 32)
     assert passes == [[len(IDS) + 1], [2, 1, 1], [2, 2]]
+    assert [reader() for reader in readers] == [None] * 3
 
 
 def test_a_failure_in_a_group_leaves_the_kept_sequence_usable(tmp_path):
