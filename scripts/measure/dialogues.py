@@ -66,6 +66,16 @@ def read_lines(file: Path) -> list[Row]:
     return list(map(json.loads, file.read_text().splitlines()))
 
 
+def read_functions(file: Path) -> list[Row]:
+    """Return the definitions in a file of tools in OpenAI's form."""
+    return [tool["function"] for tool in json.loads(file.read_bytes())]
+
+
+def read_schemas(file: Path) -> dict[str, Row]:
+    """Return the parameters of each tool in such a file, by its name."""
+    return {function["name"]: function["parameters"] for function in read_functions(file)}
+
+
 def mark_rows(rows: Sequence[Row], schemas: Mapping[str, Row]) -> tuple[np.ndarray, list[str]]:
     """Return 1 or 0 for each prediction, and its dialogue."""
     marks = np.array([is_right(row, row["calls"] or [], schemas) for row in rows], dtype=float)
@@ -150,8 +160,7 @@ def main() -> None:
     parser.add_argument("--tools", type=Path, default="tools.json", help="the schemas, in OpenAI's form")
     parser.add_argument("--run", type=Path)
     options = parser.parse_args()
-    functions = [tool["function"] for tool in json.loads(options.tools.read_text())]
-    schemas = {function["name"]: function["parameters"] for function in functions}
+    schemas = read_schemas(options.tools)
     if options.command == "fit":
         fit(options.files[0], options.run, schemas)
     else:

@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 
 import symphony_fl as sf
-from scripts.measure.dialogues import KINDS, mark_rows, read_lines
+from scripts.measure.dialogues import KINDS, mark_rows, read_functions, read_lines, read_schemas
 from scripts.measure.paired import compute_margin, describe_difference
 from scripts.scorecard.records import Record, describe_time, read_scores
 from symphony_fl.config.options import Recipe
@@ -39,7 +39,7 @@ def prepare_dialogues(data: Path, work: Path) -> dict[str, Any]:
 
 def prepare_catalogue(data: Path, work: Path) -> dict[str, Any]:
     """Write the test's tools among others from the starter's corpus."""
-    tools = [one["function"] for one in json.loads((data / "report/tools.json").read_bytes())]
+    tools = read_functions(data / "report/tools.json")
     names = {tool["name"] for tool in tools}
     others = {
         one["name"]: one for toolset in read_corpus() for one in toolset.tools if one["name"] not in names
@@ -54,8 +54,7 @@ def prepare_catalogue(data: Path, work: Path) -> dict[str, Any]:
 def score_turns(run: Path, recipe: Recipe, data: Path, arm: str) -> Record:
     """Return each turn's result for each distinct adapter of a run, with the turn's kind and dialogue."""
     rows = read_lines(data / "report/rows.jsonl")
-    functions = [one["function"] for one in json.loads((data / "report/tools.json").read_bytes())]
-    schemas = {function["name"]: function["parameters"] for function in functions}
+    schemas = read_schemas(data / "report/tools.json")
     inputs = [{"messages": row["messages"], "today": TODAY} for row in rows]
     results = []
     for agent in range(1 if recipe.gossips else recipe.agents):

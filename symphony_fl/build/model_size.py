@@ -44,20 +44,23 @@ def build_model_shape(metadata: ModelMetadata, recipe: Recipe) -> ModelShape:
         quantization=model.quantization,
         adapter_parameters=metadata.estimate_adapter_parameters(rank, adapter.targets),
     )
-    if 0 < adapter.layers < shape.layers and shape.hidden >= PACKED_FROM:
-        is_float32 = (model.dtype, model.quantization) == ("float32", "none")
-        shape = replace(shape, caches_prefixes=is_float32 and _has_plain_layers(metadata.config))
+    if 0 < adapter.layers < shape.layers and _runs_wide_pass(recipe, metadata):
+        shape = replace(shape, caches_prefixes=True)
     return shape.add_autocast_copies() if uses_autocast(recipe) else shape
 
 
 def uses_autocast(recipe: Recipe) -> bool:
     """Return whether `model.autocast` is set, and this CPU and the model support it."""
     model = recipe.model
-    is_float32 = (model.dtype, model.quantization) == ("float32", "none")
-    if not (model.autocast and is_float32 and has_fast_bfloat16()):
+    if not (model.autocast and has_fast_bfloat16()):
         return False
     metadata = read_model_metadata(model.name, model.revision)
-    if metadata is None or metadata.has_experts:
+    return metadata is not None and _runs_wide_pass(recipe, metadata)
+
+
+def _runs_wide_pass(recipe: Recipe, metadata: ModelMetadata) -> bool:
+    """Return whether the model takes the plain forward pass, as a wide one."""
+    if (recipe.model.dtype, recipe.model.quantization) != ("float32", "none") or metadata.has_experts:
         return False
     return _has_plain_layers(metadata.config) and metadata.config.get("hidden_size", 0) >= PACKED_FROM
 
