@@ -149,7 +149,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
     words = sys.argv[1:] if arguments is None else list(arguments)
     try:
         with _handle_signals():
-            status = typer.main.get_command(_app()).main(words, prog_name="symphony", standalone_mode=False)
+            group = typer.main.get_command(_app(next(iter(words), "")))
+            status = group.main(words, prog_name="symphony", standalone_mode=False)
     except KeyboardInterrupt, click.Abort:
         _print_error("interrupted")
         return INTERRUPTED
@@ -201,8 +202,8 @@ def _stop(signum: int, frame: FrameType | None) -> None:
     raise Stopped(signum)
 
 
-def _app() -> typer.Typer:
-    """Build the typer application with every command in `PANELS`."""
+def _app(first_word: str = "") -> typer.Typer:
+    """Build the typer application. If the first word names a command, it has only that one, which is much faster."""
     app = typer.Typer(
         cls=Commands,
         help="Federated fine-tuning of language models by gossip, built on Flower.",
@@ -212,9 +213,10 @@ def _app() -> typer.Typer:
         context_settings={"help_option_names": ["--help", "-h"]},
     )
     app.callback()(_common)
-    for panel, commands in PANELS.items():
-        for command in commands:
-            app.command(command.__name__.rstrip("_"), cls=Command, rich_help_panel=panel)(command)
+    named = {one.__name__.rstrip("_"): (panel, one) for panel, own in PANELS.items() for one in own}
+    for name in [first_word] if first_word in named else named:
+        panel, command = named[name]
+        app.command(name, cls=Command, rich_help_panel=panel)(command)
     return app
 
 
