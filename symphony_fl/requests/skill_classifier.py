@@ -17,7 +17,7 @@ import numpy as np
 LAYERS = (3, 6)
 """Encoder layers that serve as features: the middle one keeps a request's form, and the last one its topic."""
 SUBSAMPLES = 16
-INVERSE_REGULARIZATION = 10.0
+REGULARIZATION = 0.1
 
 Embed = Callable[[Sequence[str]], np.ndarray]
 
@@ -55,7 +55,7 @@ class SkillClassifier:
         size = min(map(len, classes))
         rng = np.random.default_rng(0)
         models = [
-            LogisticRegression(C=INVERSE_REGULARIZATION).fit(
+            LogisticRegression(alpha=REGULARIZATION).fit(
                 np.concatenate([rng.choice(rows, size, replace=False) for rows in classes]),
                 np.repeat(np.arange(len(names)), size),
             )
