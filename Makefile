@@ -39,10 +39,10 @@ endif
 test-integration: $(READY) test-programs  ## run the slow tests that CI requires; a skipped test fails
 	$(PYTEST) -m integration --require-integration
 
-test-slow: $(READY)  ## run the remaining slow tests, as the weekly workflow does
+test-slow: $(READY)  ## run the remaining slow tests
 	$(BIN)/python -m pytest -m "slow and not integration" -n 2 --dist loadfile --durations 20
 
-test-all: $(READY) test-programs  ## run all that CI leaves out: the other slow tests, and every example of each property
+test-all: $(READY) test-programs  ## run all that CI leaves out, as the weekly workflow does: the other slow tests, and the thorough forms
 	SYMPHONY_TESTS=thorough $(PYTEST) -m "(slow and not integration) or thorough"
 
 style: $(READY)  ## run ruff

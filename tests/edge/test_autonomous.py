@@ -5,6 +5,7 @@ import math
 import pytest
 from autonomous_network import AutonomousNetwork, can_partition
 
+from examples import THOROUGH
 from symphony_fl.edge.stop_order import issue_stop
 
 pytest.importorskip("iroh")
@@ -24,8 +25,9 @@ def read_logged_rounds(result, agent):
 
 @pytest.mark.integration
 def test_devices_finish_without_the_server(tmp_path):
-    with AutonomousNetwork(tmp_path) as network:
-        network.start_run("run", "autonomous", "rounds=12", *SMALL)
+    agents = 4 if THOROUGH else 3  # each takes several processes
+    with AutonomousNetwork(tmp_path, agents) as network:
+        network.start_run("run", "autonomous", "rounds=12", f"agents={agents}", *SMALL)
         network.kill_server()
         network.wait_until_finished()
         assert len(network.read_adapters()) == 1 and network.read_progress(0)["backlog"] > 0
@@ -33,7 +35,7 @@ def test_devices_finish_without_the_server(tmp_path):
         assert network.symphony("export", *export).wait(600) == 0, network.said()
         result = network.restart_server()
     assert result["status"] == "completed" and len(set(result["adapter_digests"].values())) == 1
-    assert [read_logged_rounds(result, agent) for agent in range(4)] == [list(range(1, 13))] * 4
+    assert [read_logged_rounds(result, agent) for agent in range(agents)] == [list(range(1, 13))] * agents
 
 
 def test_a_joiner_teaches_its_skill_and_a_revoked_device_is_left_out(tmp_path):

@@ -1,4 +1,4 @@
-"""The paper's experiment: killed midway, resumed and reported. The thorough tier runs it through `flwr run`."""
+"""The paper's experiment: killed midway, resumed and reported. The thorough tier uses Flower, and repeats it."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def _rows(folder: Path) -> dict[str, dict[str, Any]]:
     return {row["paradigm"]: row for row in json.loads((folder / "rows.json").read_text())["rows"]}
 
 
-def test_killed_resumed_and_the_same_again(symphony_home: Path, tmp_path: Path) -> None:
+def test_killed_resumed_and_reported(symphony_home: Path, tmp_path: Path) -> None:
     folder, log = tmp_path / "paper", tmp_path / "log.txt"
     readme = tmp_path / "README.md"
     readme.write_text(f"{BEGIN}\n{END}\n")
@@ -55,6 +55,8 @@ def test_killed_resumed_and_the_same_again(symphony_home: Path, tmp_path: Path) 
     assert all(f'id="figure-{name}"' in page for name in PLOTS) and "A quick run" in page
     assert "Accuracy of the training paradigms" in readme.read_text()
 
+    if not THOROUGH:
+        return
     again = tmp_path / "again"
     assert (
         _start(again, log, "--paradigms", "isolated", "given_tasks", "--parallel", "2").wait(timeout=900) == 0

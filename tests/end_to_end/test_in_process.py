@@ -198,7 +198,7 @@ def test_the_adapters_are_those_of_a_run_through_flower(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", ["flower", "in-process"])
+@pytest.mark.parametrize("first", [weekly("flower"), "in-process"])  # test_resume.py has the first too
 def test_begun_in_one_way_and_resumed_in_the_other(play: Run, tmp_path: Path, first: str) -> None:
     overrides = ("rounds=12", "tasks.evaluate_every=12", NO_PLOTS)
     calm = play("smoke", *overrides, folder="calm")

@@ -1,4 +1,4 @@
-"""`symphony train` on a 4-bit model through Flower: kill, resume, export and load in PEFT."""
+"""`symphony train` on a 4-bit model: kill, resume, export and load in PEFT. The thorough tier uses Flower."""
 
 from __future__ import annotations
 
@@ -37,14 +37,15 @@ def test_killed_4_bit_run_resumes_exactly_and_exports(
     train += ["rounds=8", "learner.steps=1", "limits.at_once=1", "limits.threads=1", "tracking.plots=false"]
     subprocess.run([*train, "--in-process", "--run-dir", "whole"], check=True)
 
-    process = subprocess.Popen([*train, "--run-dir", "killed"])
+    runtime = [] if THOROUGH else ["--in-process"]
+    process = subprocess.Popen([*train, *runtime, "--run-dir", "killed"])
     home = tmp_path / "killed" / "agents"
     while not any((state := Home(path).load()) and state.round >= 2 for path in home.glob("*")):
         assert process.poll() is None
         time.sleep(0.1)
     kill_all(process)
     assert not Path("killed/result.json").exists()
-    subprocess.run([*SYMPHONY, "resume", "killed", *([] if THOROUGH else ["--in-process"])], check=True)
+    subprocess.run([*SYMPHONY, "resume", "killed", *runtime], check=True)
     subprocess.run([*SYMPHONY, "export", "--run", "killed", "--to", "adapter"], check=True)
 
     whole, resumed = (json.loads(Path(name, "result.json").read_text()) for name in ("whole", "killed"))

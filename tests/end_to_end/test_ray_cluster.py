@@ -65,7 +65,7 @@ def test_unusable_clusters_are_rejected_up_front(address, variables, options, er
     assert error in capsys.readouterr().err
 
 
-@pytest.mark.slow
+@pytest.mark.weekly
 @pytest.mark.loopback
 def test_agents_run_on_both_nodes_and_give_the_local_result(tmp_path):
     port, log = find_free_port(), tmp_path / "cluster.log"

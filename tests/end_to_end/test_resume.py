@@ -73,11 +73,13 @@ def _killed_and_resumed(
     recipe: str = "smoke",
     more: tuple[str, ...] = (),
     spread: int = 1,
+    *,
+    uses_flower: bool = True,
 ) -> None:
     """`play` gives the undisturbed result. `spread` is how many rounds the agents of the recipe may be apart.
 
     A start of Flower and Ray costs more than all rounds. Unless the tests are thorough, only the first start and the
-    first kill between rounds use them, as does the resume after a single kill. The others use the in-process workers.
+    first kill between rounds use them, as does the resume after a single kill, and only with `uses_flower`.
     """
     overrides = (f"rounds={rounds}", "tasks.evaluate_every=2", "tracking.plots=false", *more)
     calm = play(recipe, *overrides, folder="calm")
@@ -85,7 +87,7 @@ def _killed_and_resumed(
     rng = np.random.default_rng(kills)
     before = 0
     start = ("run", recipe, *overrides, "--run-dir", str(folder))
-    process = _symphony(*start, log=log)
+    process = _symphony(*start, *(() if THOROUGH or uses_flower else ("--in-process",)), log=log)
     for number in range(1, kills + 1):
         # The first kills come while Flower starts, the others while rounds are under way.
         if number > kills // 3:
@@ -100,7 +102,8 @@ def _killed_and_resumed(
         assert min(found, default=0) >= before, "a whole round was lost"
         before = min(found, default=0)
         again = ("resume", str(folder)) if (folder / "recipe.json").exists() else start
-        runtime = () if THOROUGH or kills == 1 or number == kills // 3 else ("--in-process",)
+        is_in_flower = THOROUGH or (uses_flower and (kills == 1 or number == kills // 3))
+        runtime = () if is_in_flower else ("--in-process",)
         process = _symphony(*again, *runtime, "--json", str(tmp_path / "result.json"), log=log)
     assert process.wait(timeout=300) == 0, log.read_text()[-3000:]
     assert before > 0, "no kill came after a round: the test tested nothing"
@@ -151,18 +154,19 @@ def test_killed_once_between_rounds_and_resumed(play: Run, tmp_path: Path) -> No
 
 
 @pytest.mark.integration
-def test_killed_ten_times_and_resumed(play: Run, tmp_path: Path) -> None:
-    _killed_and_resumed(play, tmp_path, kills=10, rounds=30)
+def test_killed_again_and_again_and_resumed(play: Run, tmp_path: Path) -> None:
+    kills, rounds = (10, 30) if THOROUGH else (4, 16)
+    _killed_and_resumed(play, tmp_path, kills, rounds)
 
 
 @pytest.mark.integration
 def test_a_trainer_and_its_workers_killed_and_resumed(play: Run, tmp_path: Path) -> None:
     """The trainer is at a step, its workers at the next; a kill may find it one behind that."""
     more = ("agents=3", "learner.prompts=8", "tasks.held_out=2", "strategy.momentum=0.3")
-    _killed_and_resumed(play, tmp_path, 3, 16, "async2_decentralized", more, spread=2)
+    _killed_and_resumed(play, tmp_path, 3, 16, "async2_decentralized", more, spread=2, uses_flower=False)
 
 
 @pytest.mark.integration
 def test_a_tree_of_relays_killed_and_resumed(play: Run, tmp_path: Path) -> None:
     more = ("agents=4", "exchange.rule=tree", "exchange.rule.fan_in=2", "exchange.selection=dense")
-    _killed_and_resumed(play, tmp_path, 2, 16, more=more)
+    _killed_and_resumed(play, tmp_path, 2, 16, more=more, uses_flower=False)

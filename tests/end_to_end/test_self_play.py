@@ -30,7 +30,7 @@ def test_a_small_form_of_the_main_job_learns(play: Callable[..., dict[str, Any]]
     assert result["parts"]["self-play"]["valid"] > 0.85
 
 
-@pytest.mark.slow
+@pytest.mark.weekly  # the test above is its small form
 def test_the_main_job_learns_from_its_own_tasks(tmp_path: Path) -> None:
     """Three of its 15 rounds."""
     figures = sf.run(

@@ -15,7 +15,7 @@ from clients.home.home import Home
 from symphony_fl.cli.main import main
 from symphony_fl.edge.device import free_port
 
-pytestmark = [pytest.mark.integration, pytest.mark.loopback]
+pytestmark = [pytest.mark.slow, pytest.mark.loopback]
 SHORT = 'num-server-rounds=1 overrides="learner.steps=1 tasks.held_out=2 tracking.plots=false"'
 
 
@@ -42,7 +42,8 @@ def test_the_default_simulation_runs_two_agents(flower: StockFlower, tmp_path: P
     assert list(json.loads(result.with_name("agents.json").read_text())) == ["0", "1"]
 
 
-def test_supernodes_serve_one_run_after_another(flower: StockFlower, tmp_path: Path) -> None:
+@pytest.mark.parametrize("runs", [1, pytest.param(2, marks=pytest.mark.weekly)])
+def test_supernodes_serve_one_run_after_another(flower: StockFlower, tmp_path: Path, runs: int) -> None:
     flower.start_superlink()
     for agent in range(2):
         config = ("--node-config", f"partition-id={agent} num-partitions=2")
@@ -56,11 +57,11 @@ def test_supernodes_serve_one_run_after_another(flower: StockFlower, tmp_path: P
         )
 
     states: dict[Path, bytes] = {}
-    for seed in range(2):
+    for seed in range(runs):
         output = flower.run_app(tmp_path / "app", "--run-config", f'recipe="smoke" seed={seed} {SHORT}')
         assert "'accuracy'" in output.partition("Final results")[2], output
         assert all(path.read_bytes() == data for path, data in states.items())
         states = {path: path.read_bytes() for path in tmp_path.glob("nodes/*/homes/*/state.safetensors")}
 
-    assert [Home(path.parent).load().round for path in states] == [1] * 4
+    assert [Home(path.parent).load().round for path in states] == [1] * 2 * runs
     assert main(["export", "--device", str(tmp_path / "nodes/0"), "--to", str(tmp_path / "adapter")]) == 0

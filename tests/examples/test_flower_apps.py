@@ -62,7 +62,7 @@ def test_examples_pass_the_checks_of_flower_hub(app):
     assert b"fab-format-version = 1" in read_bundle(app)["pyproject.toml"]
 
 
-@pytest.mark.integration
+@pytest.mark.slow
 def test_cnn_learns_from_compressed_updates(flower: StockFlower, tmp_path: Path) -> None:
     output = flower.run_app(CNN, "--run-config", f'output-dir="{tmp_path}"')
     print(output)

@@ -62,6 +62,7 @@ LEARNERS = {
         for name in ("ppo", "grpo", "rloo")
     },
 }
+COMMON = ("grpo", "nf4", "dpo, awr, sft")
 
 
 @pytest.fixture(autouse=True)
@@ -152,7 +153,9 @@ def test_checkpointed_gradients_equal_those_of_the_cpu(tmp_path):
     assert measure_error(*gradients) < 1e-4
 
 
-@pytest.mark.parametrize("learner", LEARNERS)
+@pytest.mark.parametrize(
+    "learner", [name if name in COMMON else pytest.param(name, marks=pytest.mark.weekly) for name in LEARNERS]
+)
 def test_a_device_trains_on_its_owners_accelerator(tmp_path, learner):
     recipe = load_recipe("smoke", [*SMALL, *LEARNERS[learner].split()])
     set_local_resources(Resources(at_once=1, devices=("sim:0",)), private=True)
@@ -192,6 +195,7 @@ def test_the_base_digest_does_not_depend_on_the_device():
         assert load_base("tiny", dtype=dtype, device="sim").digest == load_base("tiny", dtype=dtype).digest
 
 
+@pytest.mark.weekly
 def test_a_trainer_accepts_the_rollouts_of_its_worker(tmp_path):
     result = run_here(
         "sync_centralized", [*SMALL, "model.device=auto", "learner.prompts=8"], tmp_path / "run"
@@ -218,7 +222,13 @@ def test_train_plans_for_the_accelerator_and_its_result_is_served(tmp_path, caps
     assert main(["export", "--run", str(run), "--to", str(tmp_path / "adapter")]) == 0
 
 
-@pytest.mark.parametrize("method", ["learner.supervised=20", "learner.supervised=0 learner.samples=2"])
+@pytest.mark.parametrize(
+    "method",
+    [
+        "learner.supervised=20",
+        pytest.param("learner.supervised=0 learner.samples=2", marks=pytest.mark.weekly),
+    ],
+)
 def test_a_private_run_batches_its_rows(tmp_path, monkeypatch, method):
     model = save_random_model(tmp_path / "model", "qwen2", max_position_embeddings=512)
     overrides = (
@@ -252,11 +262,12 @@ def test_a_private_plan_counts_the_time_of_each_pass(tmp_path):
     assert 100 < passes * SPEEDS["cuda"].step_seconds < 600
 
 
+@pytest.mark.weekly
 def test_database_self_play_trains_with_its_own_writer(tmp_path):
     model = save_random_model(tmp_path / "model", "llama", max_position_embeddings=2048)
     write_shop(tmp_path / "shop.sqlite")
     overrides = [*SMALL, "learner.supervised=2", "learner.samples=2", "model.dtype=float32", "agents=1"]
-    overrides += ["tasks.validation=1"]
+    overrides += ["tasks.validation=1", "tasks.rows.candidates=2"]
     request = TrainRequest(
         [str(tmp_path / "shop.sqlite")], str(model), rows={"writer": "self"}, overrides=overrides
     )

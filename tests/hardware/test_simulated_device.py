@@ -21,10 +21,16 @@ def run_with_device(*arguments, path="", **variables):
     return done.stdout
 
 
-@pytest.mark.integration
-def test_learners_serving_and_devices_follow_the_rules_of_a_gpu(tmp_path):
+@pytest.mark.parametrize(
+    "cases",
+    [
+        pytest.param("not weekly", marks=pytest.mark.integration),
+        pytest.param("weekly", marks=pytest.mark.weekly),
+    ],
+)
+def test_learners_serving_and_devices_follow_the_rules_of_a_gpu(tmp_path, cases):
     options = ["-q", "--tb=short", "--fail-on-skip", "-p", "no:cacheprovider", f"--basetemp={tmp_path}"]
-    assert " passed" in run_with_device("pytest", HERE / "cases_on_device.py", *options)
+    assert " passed" in run_with_device("pytest", HERE / "cases_on_device.py", "-m", cases, *options)
 
 
 def test_an_accelerator_survives_a_crash_of_bitsandbytes(tmp_path):

@@ -67,7 +67,7 @@ def test_run_eval_and_plain_peft_agree(run: Trained, tmp_path: Path) -> None:
     assert_same_accuracy(run, tmp_path)
 
 
-@pytest.mark.integration
+@pytest.mark.weekly  # families/test_matrix.py covers its chat template in every run of CI
 def test_run_eval_and_plain_peft_agree_on_smollm2(tmp_path: Path) -> None:
     smollm2_or_skip()
     assert_same_accuracy(train(tmp_path, "smollm2", steps=10, learning_rate=0.002), tmp_path)

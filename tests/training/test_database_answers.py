@@ -40,7 +40,7 @@ from symphony_fl.sources.databases.snapshots import MANIFEST
 
 FEW = "tasks.held_out=2"  # a plan generates its held-out questions, which takes most of its time
 QUICK = "--agents 1 --in-process rounds=1 learner.samples=2 tasks.held_out=2 tracking.plots=false".split()
-QUICK += ["learner.steps=1", "tasks.validation=2"]
+QUICK += ["learner.steps=1", "tasks.validation=2", "tasks.rows.candidates=2"]
 SCRIPT = """
 CREATE TYPE tier AS ENUM ('gold', 'basic');
 CREATE TABLE "Customers" (id int PRIMARY KEY, "Name" text, tier tier, active bool, password text, notes text);

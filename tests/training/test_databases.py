@@ -42,7 +42,8 @@ from symphony_fl.training.plan import TrainRequest, plan_training
 
 FEW = "tasks.held_out=2"  # a plan generates its held-out questions, which takes most of its time
 QUICK = "rounds=2 learner.steps=1 learner.supervised=2 learner.samples=2 tasks.held_out=2 tracking.plots=false".split()
-QUICK += ["tasks.validation=3"]
+QUICK += ["tasks.validation=3", "tasks.rows.candidates=2"]
+SHORT = "learner.max_new_tokens=16"  # which a run's first checks would reject
 
 
 @pytest.fixture
@@ -217,7 +218,7 @@ def read_adapters(folder):
 
 @pytest.mark.integration
 def test_a_run_shares_rewards_by_shape_and_is_reproducible(plan, shop, tmp_path):
-    recipe = plan(shop, *QUICK, "agents=2", "tasks.rows.shapes=[join]")
+    recipe = plan(shop, *QUICK, SHORT, "agents=2", "tasks.rows.shapes=[join]")
     assert [play(recipe, tmp_path / name)["status"] for name in "ab"] == ["completed"] * 2
     assert read_adapters(tmp_path / "a") == read_adapters(tmp_path / "b")
     metrics = History(tmp_path / "a/history.jsonl").metrics("train", 2, 0)
@@ -227,8 +228,8 @@ def test_a_run_shares_rewards_by_shape_and_is_reproducible(plan, shop, tmp_path)
 @pytest.mark.integration
 def test_an_agent_that_is_killed_at_any_write_resumes_to_the_same_adapter(plan, shop, tmp_path):
     questions = write_questions(tmp_path / "q.jsonl", list_age_questions(48))
-    short = "tasks.rows.candidates=2", "learner.max_new_tokens=16"  # every kill repeats the search
-    recipe = plan(shop, *QUICK, *short, "agents=2", "tasks.patience=0", questions=questions)
+    few = "tasks.validation=1", "tasks.held_out=1"  # every kill repeats their searches
+    recipe = plan(shop, *QUICK, SHORT, *few, "agents=2", "tasks.patience=0", questions=questions)
     network = Killing(recipe, tmp_path / "run", 1)
     network.folder.mkdir()
     centre.play(network)
