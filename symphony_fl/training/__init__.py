@@ -13,5 +13,5 @@ public_inputs.py    the inputs of a private plan; survey.py: its noisy counts; m
 cohorts.py      the settings of `--models`
 scaling.py      the defaults that depend on the model's size
 precision.py    the dtype and quantization that fit; doctor.py: `symphony doctor`
-length.py       the number of rounds; duration.py: their estimated time
+length.py       the number of rounds; duration.py: their estimated time; speed.py: its correction for this processor
 """

@@ -37,6 +37,7 @@ from symphony_fl.training.precision import describe_device_memory
 from symphony_fl.training.privacy import describe_privacy
 from symphony_fl.training.public_inputs import use_public_inputs
 from symphony_fl.training.scaling import describe_assumed_weights
+from symphony_fl.training.speed import scale_to_processor
 
 RECIPE_FILE = "recipe.yaml"
 
@@ -94,7 +95,7 @@ def _plan_run(arguments: Arguments, location: Values, report: Report, *, is_coho
         remarks += length.list_remarks()
     remarks += describe_assumed_weights(recipe)
     remarks += [f"note: {note}" for note in notes]
-    summary = describe_length(recipe, durations, is_sample=request.on_devices)
+    summary = describe_length(recipe, scale_to_processor(recipe, durations), is_sample=request.on_devices)
     for line in (*source.describe(plan, planned), *describe_plan(recipe, plan.model, summary, remarks)):
         report(line)
     for line in draft.explain() if request.explain else ():

@@ -6,8 +6,11 @@ import pytest
 
 from symphony_fl.config.recipe import RecipeError, load_recipe
 from symphony_fl.learning.model.text_model import load_text_model
-from symphony_fl.training.duration import START_SECONDS, Durations, estimate_durations
+from symphony_fl.training.duration import SPEEDS, START_SECONDS, Durations, estimate_durations
 from symphony_fl.training.plan import TrainRequest, plan_training, save_recipe
+from symphony_fl.training.speed import EFFICIENCY
+
+NOMINAL_FLOPS = SPEEDS["cpu"].flops / EFFICIENCY
 
 
 @pytest.fixture
@@ -16,6 +19,7 @@ def size(chat_model, write_tickets, monkeypatch):
     monkeypatch.setattr(
         "symphony_fl.training.adjustments.length.estimate_durations", lambda *_, **__: Durations(60, 60, 0)
     )
+    monkeypatch.setattr("symphony_fl.training.speed.measure_flops", lambda: NOMINAL_FLOPS)
     test = write_tickets("test.csv", range(10**6, 10**6 + 9))
 
     def make(rows, *overrides, **length):
@@ -35,6 +39,14 @@ def test_the_default_is_one_epoch(size):
     )
     assert "note:" not in text
     assert (recipe.tasks.patience, size(120, "learner.schedule=constant")[0].tasks.patience) == (8, 3)
+
+
+def test_a_slow_processor_changes_the_printed_time_but_not_the_recipe(size, monkeypatch):
+    nominal, text = size(120, "rounds=9")
+    monkeypatch.setattr("symphony_fl.training.speed.measure_flops", lambda: NOMINAL_FLOPS / 3)
+    recipe, slow_text = size(120, "rounds=9")
+    assert "an estimated 10 min" in text and "an estimated 30 min" in slow_text
+    assert recipe == nominal
 
 
 def test_the_default_cap_is_stated(size):
