@@ -1,6 +1,7 @@
 """The bases of a run that trains `cores`: the agent's own, those of its start, or newly calibrated ones.
 
 The calibration reads only what all members have: bundled data, and the recipe's prompt and labels.
+The bases of a run with a starter begin with its factors.
 """
 
 from __future__ import annotations
@@ -12,12 +13,16 @@ from os.path import commonprefix
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import numpy as np
+
 from symphony_fl.build.components import build_row_skill, install_sources
-from symphony_fl.build.sources import get_source
+from symphony_fl.build.sources import find_starter, get_source
 from symphony_fl.config.options import Recipe
 from symphony_fl.data.seed_questions import read_seed_questions
+from symphony_fl.exchange.flat import digest
 from symphony_fl.learning.model.model_cache import build_once, models_folder
-from symphony_fl.storage.bases import BASES, read_bases
+from symphony_fl.learning.model.model_check import choose_plain_rank
+from symphony_fl.storage.bases import BASES, Bases, read_bases
 
 if TYPE_CHECKING:
     from symphony_fl.learning.model.adapters import Policy
@@ -48,20 +53,46 @@ def install_bases(
         read_bases(source).save(home)
 
 
+def embed_starter(policy: Policy, seed: int) -> np.ndarray:
+    """Return the cores, float32 [P], that amount to the starter."""
+    shape = policy.layout.shapes[0]
+    taken = choose_plain_rank(policy.kind, shape[0])
+    cores = policy.initial(seed)
+    cores.reshape(-1, *shape)[:, :taken, :taken] = np.eye(taken)
+    return cores
+
+
 def _calibrate_once(recipe: Recipe, policy: Policy, form: TaskForm) -> Path:
     """Return the cache's folder with the recipe's bases, which the agents of a machine share."""
-    from symphony_fl.learning.model.calibration import calibrate_bases
+    from symphony_fl.learning.model.calibration import Group, calibrate_bases, prepend_factors
     from symphony_fl.learning.model.threads import one_thread
 
-    rows = _list_rows(recipe, policy, form)
+    base = policy.base
     rank, width = policy.layout.shapes[0]
+    starter = find_starter(recipe)
+    vector = starter.load(policy, logger.warning) if starter else None
+    groups = starter.list_groups(base) if starter else [Group(_list_rows(recipe, policy, form))]
+
+    def calibrate() -> Bases:
+        if vector is None:
+            return calibrate_bases(policy.build_lora(1), rank, width, groups)
+        layout = policy.lora.layout
+        taken = choose_plain_rank(policy.kind, rank)
+        probe = policy.build_lora(taken)
+        probe.set(vector)
+        factors = {
+            name: vector[part].reshape(shape)
+            for (name, part), shape in zip(layout.slices().items(), layout.shapes, strict=True)
+        }
+        return prepend_factors(calibrate_bases(probe, rank - taken, width - taken, groups), factors)
 
     def build(folder: Path) -> None:
-        logger.info("calibrating the bases on %d rows; caching them in %s", len(rows), folder.parent)
+        logger.info("calibrating the bases, once; they are cached in %s", folder.parent)
         with one_thread():
-            calibrate_bases(policy.build_probe(), rank, width, rows).save(folder)
+            calibrate().save(folder)
 
-    inputs = [VERSION, policy.base.digest.hex(), policy.base.precision, policy.layout.digest.hex(), rows]
+    digests = base.digest, policy.layout.digest, b"" if vector is None else digest(vector)
+    inputs = [VERSION, base.precision, [one.hex() for one in digests], groups]
     return build_once(
         models_folder(), f"bases-{hashlib.sha256(json.dumps(inputs).encode()).hexdigest()[:24]}", build
     )

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
-from symphony_fl.build.bases import install_bases
+from symphony_fl.build.bases import embed_starter, install_bases
 from symphony_fl.build.components import agent_rank, install_sources
 from symphony_fl.build.model_size import uses_autocast
 from symphony_fl.build.privacy import build_public_start
@@ -110,7 +110,8 @@ def recipe_start(
         start = np.stack([load_adapter(folder, policy.layout) for folder in folders]).mean(0)
         return start, start_base(policy, start)
     if starter := find_starter(recipe):
-        start = starter.load(policy, logger.warning)
+        has_cores = policy.kind == "cores"
+        start = embed_starter(policy, recipe.seed) if has_cores else starter.load(policy, logger.warning)
         return start, start_base(policy, start)
     source = find_starting_source(recipe)
     bootstrap = source.build_warm_start(recipe) if source else _build_bootstrap(recipe)

@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
     from symphony_fl.learning.memory.memory import Memory
     from symphony_fl.learning.model.adapters import Policy
+    from symphony_fl.learning.model.base_model import Base
+    from symphony_fl.learning.model.calibration import Group
     from symphony_fl.learning.model.text_model import TextModel
     from symphony_fl.learning.rl.grpo import GRPO, TaskProposer
     from symphony_fl.learning.selfplay.common_start import Teacher
@@ -64,7 +66,10 @@ class Starter(Protocol):
         """Return whether `load` has to train it. Needs no torch."""
 
     def load(self, policy: Policy, report: Report) -> np.ndarray:
-        """Return it as the policy's vector, float32 [P]."""
+        """Return it as a vector of `policy.lora`, float32 [P]."""
+
+    def list_groups(self, base: Base) -> list[Group]:
+        """Return rows like those that it has learned, to calibrate the bases of `cores` on."""
 
 
 class Source:

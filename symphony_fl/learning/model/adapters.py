@@ -22,6 +22,7 @@ import math
 from collections.abc import Hashable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
@@ -45,7 +46,7 @@ from symphony_fl.learning.model.layer_adapters import (
     save_factors,
 )
 from symphony_fl.learning.model.llama_forward import Llama, read_prefix
-from symphony_fl.learning.model.model_check import ALL_LINEAR, check_adapter
+from symphony_fl.learning.model.model_check import ALL_LINEAR, check_adapter, choose_plain_rank
 from symphony_fl.learning.model.observation import Observer, observe_modules
 from symphony_fl.learning.model.packed_linear import release_packed_weights
 from symphony_fl.learning.model.prefix_cache import Prefix, SharedPrefix
@@ -314,12 +315,28 @@ class Policy:
                 tensor.copy_(torch.from_numpy(bases.arrays[name]))
         self._bases_checksum, self._fingerprint = checksum, bases.fingerprint
 
-    def build_probe(self) -> Policy:
-        """Return an untrained LoRA policy on the same layers, whose passes can be observed. It never autocasts."""
-        settings = self._settings
-        probe = Policy(self.base, rank=1, alpha=1.0, targets=settings.targets, layers=settings.layers)
-        probe.set(probe.initial(0))
-        return probe
+    def build_lora(self, rank: int, *, autocast: bool = False) -> Policy:
+        """Return an untrained LoRA policy with the same layers and scale."""
+        own = self._settings
+        lora = Policy(
+            self.base,
+            rank=rank,
+            alpha=own.scale * rank,
+            targets=own.targets,
+            layers=own.layers,
+            autocast=autocast,
+        )
+        lora.set(lora.initial(0))
+        return lora
+
+    @property
+    def lora(self) -> Policy:
+        """The policy that can hold a starter or a writer: this one, or for `cores` a LoRA policy beside it."""
+        return self._companion if self.kind == "cores" else self
+
+    @cached_property
+    def _companion(self) -> Policy:
+        return self.build_lora(choose_plain_rank(self.kind, self._settings.rank), autocast=self._autocast)
 
     def _list_bases(self) -> dict[str, torch.Tensor]:
         """Return each layer's V and U, under the names of LoRA's A and B."""

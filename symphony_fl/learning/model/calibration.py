@@ -12,13 +12,16 @@ Shapes: N tokens, D inputs or outputs of a layer, L columns of a sketch, K direc
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import cache
+from itertools import batched
+from typing import NamedTuple
 
 import numpy as np
 import torch
 from torch.nn.functional import cross_entropy, normalize
 
+from symphony_fl.exchange.flat import digest
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.core_adapter import singular_bases
 from symphony_fl.learning.model.tokenizer import left_padded
@@ -26,6 +29,14 @@ from symphony_fl.storage.bases import Bases
 
 type Row = tuple[Sequence[int], Sequence[int]]
 """The tokens of a prompt and of its answer."""
+
+
+class Group(NamedTuple):
+    """Rows after a shared `context`, such as a list of tools, which training holds constant."""
+
+    rows: Sequence[Row]
+    context: Sequence[int] = ()
+
 
 BATCH_ROWS = 8
 OVERSAMPLING = 3
@@ -62,8 +73,8 @@ class Sketch:
         return basis_DK.float()
 
 
-def calibrate_bases(observed: Policy, rank: int, width: int, rows: Sequence[Row]) -> Bases:
-    """Return the bases of cores [rank, width] for the layers of `observed`, which is from `Policy.build_probe`."""
+def calibrate_bases(observed: Policy, rank: int, width: int, groups: Sequence[Group]) -> Bases:
+    """Return the bases of cores [rank, width] for the layers of `observed`, a LoRA policy that never autocasts."""
     factors: dict[str, torch.Tensor] = dict(zip(observed.layout.names, observed.parameters(), strict=True))
     partners = {
         b: factors[name.replace(".lora_B.", ".lora_A.")] for name, b in factors.items() if ".lora_B." in name
@@ -83,10 +94,10 @@ def calibrate_bases(observed: Policy, rank: int, width: int, rows: Sequence[Row]
         sketches[partners[factor]].add(normalize(inputs_ND) * weights_N1)
         sketches[factor].add(normalize(vectors_ND) * weights_N1)
 
-    ordered = sorted(rows, key=lambda row: sum(map(len, row)))
     with observed.observe(observe), torch.enable_grad():
-        for start in range(0, len(ordered), BATCH_ROWS):
-            _differentiate(observed, ordered[start : start + BATCH_ROWS])
+        for rows, context in groups:
+            for batch in batched(sorted(rows, key=lambda row: sum(map(len, row))), BATCH_ROWS, strict=False):
+                _differentiate(observed, batch, context)
     arrays = {}
     for name, factor in factors.items():
         basis_DK = sketches.pop(factor).compute_basis()
@@ -95,6 +106,15 @@ def calibrate_bases(observed: Policy, rank: int, width: int, rows: Sequence[Row]
         {name: one.astype(np.float16) for name, one in arrays.items()},
         compute_fingerprint([*arrays.values()]),
     )
+
+
+def prepend_factors(bases: Bases, factors: Mapping[str, np.ndarray]) -> Bases:
+    """Return the bases behind the directions of a LoRA adapter, which identity cores then reproduce."""
+    arrays = {
+        name: np.concatenate([factors[name], basis], axis=int(".lora_B." in name), dtype=np.float16)
+        for name, basis in bases.arrays.items()
+    }
+    return Bases(arrays, bases.fingerprint + digest(np.concatenate([*factors.values()], axis=None)))
 
 
 def compute_fingerprint(arrays: Sequence[np.ndarray]) -> bytes:
@@ -110,13 +130,23 @@ def compute_fingerprint(arrays: Sequence[np.ndarray]) -> bytes:
     return np.packbits(sums > 0).tobytes()
 
 
-def _differentiate(policy: Policy, rows: Sequence[Row]) -> None:
+def _differentiate(policy: Policy, rows: Sequence[Row], context: Sequence[int]) -> None:
     """Take the gradient of the answers' loss in one pass, whatever the memory budget, since all members must agree."""
     device = policy.base.device
-    sequences = [[*prompt, *answer[:-1]] for prompt, answer in rows]
-    ids, mask = (one.to(device) for one in left_padded(sequences, 0))
     forward = policy.forward(train=False)
-    states = forward.read_rows(ids, mask, (mask.cumsum(dim=1) - 1).clamp(min=0), checkpointed=False)
+    held = list(context) if forward.forks_cache and forward.allows_gaps else []
+    sequences = [[*context[len(held) :], *prompt, *answer[:-1]] for prompt, answer in rows]
+    ids, mask = (one.to(device) for one in left_padded(sequences, 0))
+    positions = len(held) + (mask.cumsum(dim=1) - 1).clamp(min=0)
+    if held:
+        cache = forward.new_cache()
+        ones = mask.new_ones(len(rows), len(held))
+        with torch.no_grad():
+            forward.states(ids.new_tensor([held]), ones[:1], ones[:1].cumsum(dim=1) - 1, cache)
+        cache.batch_select_indices(torch.zeros_like(mask[:, 0]))
+        states = forward.states(ids, torch.cat([ones, mask], dim=1), positions, cache)
+    else:
+        states = forward.read_rows(ids, mask, positions, checkpointed=False)
     scored = torch.cat([own[-len(answer) :] for own, (_, answer) in zip(states, rows, strict=True)])
     targets = torch.tensor([token for _, answer in rows for token in answer], device=device)
     torch.autograd.grad(cross_entropy(forward.project(scored), targets, reduction="sum"), policy.parameters())

@@ -16,6 +16,7 @@ DTYPES = ("float32", "bfloat16", "float16")
 KINDS = ("lora", "lora_fa", "lora_sb", "cores")
 CORED_KINDS = ("lora_sb", "cores")
 CORE_ASPECT = 2.5  # inputs of one of `cores` per output; a layer needs more directions to read than to write
+PLAIN_RANK = 8  # of the LoRA adapters that serve a run of `cores`
 ALL_LINEAR = "all-linear"
 _SCALES = (1e-4, 1e4)  # bounds of alpha / r; far beyond them nothing is learnt, or float32 overflows
 
@@ -54,6 +55,11 @@ def check_model(name: str, quantization: str = "none", revision: str = "") -> No
         raise ModelError(
             f"model.name = {name!r}: must be tiny, smollm2, a Hugging Face name (owner/model) or a folder"
         )
+
+
+def choose_plain_rank(kind: str, rank: int) -> int:
+    """Return the rank of the starter and the writer for an adapter."""
+    return min(PLAIN_RANK, rank // 2) if kind == "cores" else rank
 
 
 def is_hub_model(name: str) -> bool:

@@ -38,7 +38,7 @@ from symphony_fl.sources.tools.environments.source import (
 from symphony_fl.sources.tools.environments.tasks import MAX_KINDS
 from symphony_fl.sources.tools.offers import OFFERED
 from symphony_fl.sources.tools.skill import INCOMPLETE, UNSERVED, ToolSkill
-from symphony_fl.sources.tools.starter.adapter import StarterAdapter, count_steps
+from symphony_fl.sources.tools.starter.adapter import STARTER_KINDS, StarterAdapter, count_steps
 from symphony_fl.sources.tools.starter.location import STARTER, WRITER
 from symphony_fl.sources.tools.weakness import Weakness
 from symphony_fl.tools.retrieval import MAX_SHOWN, RETRIEVED
@@ -340,7 +340,12 @@ def _choose_start(plan: PlanContext, tool_format: ToolFormat) -> Values:
     """Return the options of `tasks.rows` that select the starter, unless the run has another start."""
     adapter = plan.recipe.adapter
     wanted = plan.given.get("warm_start_tools", STARTER)
-    if wanted != STARTER or plan.given.get("warm_start") == 0 or adapter.start or adapter.kind != "lora":
+    if (
+        wanted != STARTER
+        or plan.given.get("warm_start") == 0
+        or adapter.start
+        or adapter.kind not in STARTER_KINDS
+    ):
         return choose_warm_start(plan, tool_format)
     return {"warm_start": count_steps(plan.recipe.model.name), "warm_start_tools": STARTER}
 
@@ -349,9 +354,8 @@ def _find_writer(recipe: Recipe) -> StarterAdapter | None:
     """Return the adapter that plays the user, if the run's own model does and is trained for that."""
     steps = getattr(recipe.selfplay, "bootstrap", 0)
     is_own = localize_rows(recipe.tasks.rows[0]).writer == "self"
-    return (
-        StarterAdapter(recipe, steps, WRITER) if steps and is_own and recipe.adapter.kind == "lora" else None
-    )
+    can_hold = recipe.adapter.kind in STARTER_KINDS
+    return StarterAdapter(recipe, steps, WRITER) if steps and is_own and can_hold else None
 
 
 def _load_writer(recipe: Recipe, policy: Policy, *, is_local: bool = False) -> Writer:
@@ -359,6 +363,7 @@ def _load_writer(recipe: Recipe, policy: Policy, *, is_local: bool = False) -> W
     from symphony_fl.learning.selfplay.chat_writer import ChatWriter
     from symphony_fl.sources.tools.writing import Writer
 
+    policy = policy.lora
     name = localize_rows(recipe.tasks.rows[0]).writer
     if name not in ("", "self") and not is_local:
         return Writer(

@@ -66,7 +66,7 @@ class WriterTrainer:
             solver, composer, tools, rows, writer.reject_unclear(attempts, composer.tools)
         )
         meter.add("proposals/reward", sum(rewards), len(rewards))
-        policy = solver.policy
+        policy = writer.policy
         settings = GRPOSettings(GROUPS, self.group, self.weight * RATE, limit, temperature=TEMPERATURE)
         with policy.holding(writer.get_vector()):
             gradient = PolicyGradient(policy, settings)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from symphony_fl.build.sources import find_starter
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.model_check import CORE_ASPECT
 from symphony_fl.learning.model.model_metadata import read_model_metadata
@@ -37,7 +38,8 @@ def choose_cores(facts: Facts, draft: Draft) -> Iterator[Choice]:
         return
     if not recipe.adapter.start:
         shape = select_parts("text", "cores")
-        if _fits_model(draft.apply(targeted := [*shape, *select_parts("text", "modules")]).recipe):
+        targeted = [*shape, *select_parts("text", "modules")]
+        if not find_starter(recipe) and _fits_model(draft.apply(targeted).recipe):
             shape = targeted
         yield from shape
         yield Choice(

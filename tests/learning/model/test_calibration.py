@@ -8,7 +8,7 @@ from random_models import save_random_model
 
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import load_base
-from symphony_fl.learning.model.calibration import Sketch, calibrate_bases
+from symphony_fl.learning.model.calibration import Group, Sketch, calibrate_bases
 from symphony_fl.learning.model.model_check import ModelError
 from symphony_fl.learning.model.modules.peft_adapters import share_weights
 from symphony_fl.storage.bases import BASES
@@ -25,7 +25,7 @@ def draw_rows(seed):
 def calibrate(base, seed=0, **options):
     probe = Policy(base, rank=1, alpha=1.0, **options)
     probe.set(probe.initial(0))
-    return calibrate_bases(probe, RANK, WIDTH, draw_rows(seed))
+    return calibrate_bases(probe, RANK, WIDTH, [Group(draw_rows(seed))])
 
 
 @pytest.fixture(scope="module")

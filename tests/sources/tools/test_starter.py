@@ -107,6 +107,21 @@ def test_a_shipped_starter_fits_a_larger_adapter(model, tools, monkeypatch):
     assert (policy.model(ids).logits - trained).norm() < 0.05 * change
 
 
+def test_cores_begin_as_the_starter_and_train_beside_the_writer(model, tools, tmp_path, monkeypatch):
+    monkeypatch.setattr(teacher, "CALIBRATION_TOOLSETS", 1)
+    cores = ("adapter.kind=cores", "adapter.rank=4", "selfplay.bootstrap=1", "selfplay.weight=1")
+    recipe = plan(model, tools, *SMALL, *cores, "agents=2", "rounds=1")
+    policy, ids = recipe_policy(recipe), torch.arange(5, 15)[None]
+    policy.set(recipe_start(recipe, policy)[0])
+    policy.lora.set(find_starter(recipe).load(policy, print))
+    expected = policy.lora.model(ids).logits
+    with policy.holding(0 * policy.get()):
+        change = (policy.model(ids).logits - expected).norm()
+    assert (policy.model(ids).logits - expected).norm() < 0.01 * change
+    result = play(recipe, tmp_path / "run")
+    assert len(set(result["adapter_digests"].values())) == 1 and result["refused"] == {}
+
+
 def test_granites_starter_and_writer_are_those_of_the_defaults():
     (starter,), (writer,) = (
         adapter._read_shipped(role).values() for role in (location.STARTER, location.WRITER)

@@ -17,6 +17,7 @@ from symphony_fl.config.recipe import LocalRecipeError, RecipeError
 from symphony_fl.config.rows import RowsOptions
 from symphony_fl.data.names import list_names, normalize_name
 from symphony_fl.errors import printable
+from symphony_fl.learning.model.model_check import choose_plain_rank
 from symphony_fl.learning.skills.answers import infer_metric
 from symphony_fl.learning.skills.base import SkillError
 from symphony_fl.learning.skills.datasets.row_sets import RowSet
@@ -24,7 +25,7 @@ from symphony_fl.sources.tools.environments.limits import THINKING_TOKENS, choos
 from symphony_fl.sources.tools.environments.logs import DEMONSTRATION, ORIGINAL
 from symphony_fl.sources.tools.environments.skill import DECLARE, EnvironmentSkill, list_kinds
 from symphony_fl.sources.tools.environments.tasks import IDENTITY, MAX_KINDS
-from symphony_fl.sources.tools.starter.adapter import StarterAdapter
+from symphony_fl.sources.tools.starter.adapter import STARTER_KINDS, StarterAdapter
 from symphony_fl.sources.tools.starter.location import STARTER
 from symphony_fl.tools.episode import Limits, Transcript, start_episodes
 from symphony_fl.tools.permissions import Access
@@ -200,8 +201,13 @@ class Environments(Source):
             ("selfplay", recipe.selfplay.name == self.selfplay, f"must be {self.selfplay!r}"),
             (
                 "adapter.kind",
-                recipe.adapter.kind == "lora" or not self.find_starter(recipe),
-                "must be 'lora' with the starter",
+                recipe.adapter.kind in STARTER_KINDS or not self.find_starter(recipe),
+                "must be 'lora' or 'cores' with the starter",
+            ),
+            (
+                "adapter.rank",
+                choose_plain_rank(recipe.adapter.kind, recipe.adapter.rank),
+                "must be at least 2 for cores",
             ),
             ("feedback", recipe.feedback.name == "none", "must be 'none'"),
             ("tasks.prompt", recipe.tasks.prompt == "chat", "must be 'chat'"),

@@ -19,18 +19,22 @@ import safetensors.numpy
 import zstandard
 
 from symphony_fl.build.sources import Report
+from symphony_fl.config.learning import AdapterOptions
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.model_cache import build_once, models_folder
-from symphony_fl.learning.model.model_check import ModelError
+from symphony_fl.learning.model.model_check import ModelError, choose_plain_rank
 from symphony_fl.sources.tools.starter.location import STARTER, find_data
 
 if TYPE_CHECKING:
     from symphony_fl.learning.model.adapters import Policy
+    from symphony_fl.learning.model.base_model import Base
+    from symphony_fl.learning.model.calibration import Group
     from symphony_fl.training.duration import Costs
 
 STEPS = 72  # of a model without a shipped starter: one on each toolset
 RATE = 8e-4  # of a small model
 ROWS_PER_STEP = 22
+STARTER_KINDS = ("lora", "cores")  # of adapters
 _FILE = "starter.json"
 
 
@@ -61,7 +65,8 @@ class StarterAdapter:
         return self.is_missing() * self.steps * costs.train(ROWS_PER_STEP)
 
     def load(self, policy: Policy, report: Report) -> np.ndarray:
-        """Return the starter as the policy's vector, float32 [P]. Raises ModelError."""
+        """Return the starter as a vector of `policy.lora`, float32 [P]. Raises ModelError."""
+        policy = policy.lora
         base = policy.base
         values = self._shipped
         # The digest also depends on the precision, and the revision on files besides the weights.
@@ -75,6 +80,12 @@ class StarterAdapter:
             values = json.loads((build_once(models_folder(), name, build) / _FILE).read_bytes())
         return _unpack(values, policy, self.recipe.seed)
 
+    def list_groups(self, base: Base) -> list[Group]:
+        """Return calls from the corpus, to calibrate the bases of `cores` on."""
+        from symphony_fl.sources.tools.starter.teacher import list_calibration_groups
+
+        return list_calibration_groups(base)
+
     def train(self, policy: Policy, report: Report) -> str:
         """Train the policy's adapter, and return the text of its file."""
         from symphony_fl.sources.tools.starter.teacher import train_adapter
@@ -85,9 +96,16 @@ class StarterAdapter:
         return pack_starter(policy, self.recipe.model.name, self.steps, self.recipe.adapter.layers)
 
     @cached_property
+    def _adapter(self) -> AdapterOptions:
+        """The options of `Policy.lora`."""
+        own = self.recipe.adapter
+        rank = choose_plain_rank(own.kind, own.rank)
+        return own.model_copy(update={"rank": rank, "alpha": own.alpha * rank / own.rank})
+
+    @cached_property
     def _shipped(self) -> dict[str, Any] | None:
         """The shipped starter of the model, if the recipe's adapter can hold it."""
-        adapter = self.recipe.adapter
+        adapter = self._adapter
         values = _read_shipped(self.role).get(self.recipe.model.name)
         if values is None or values["steps"] != self.steps or adapter.targets != ["all-linear"]:
             return None
@@ -96,7 +114,7 @@ class StarterAdapter:
 
     @cached_property
     def _name(self) -> str:
-        adapter = self.recipe.adapter
+        adapter = self._adapter
         model = self.recipe.model
         settings = [
             model.name,

@@ -7,9 +7,11 @@ import re
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from itertools import batched, cycle, islice
+from os.path import commonprefix
 
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import Base
+from symphony_fl.learning.model.calibration import BATCH_ROWS, Group
 from symphony_fl.learning.prompts.context import prompt_tokens
 from symphony_fl.learning.prompts.task_form import TaskForm
 from symphony_fl.learning.report import Meter
@@ -28,6 +30,8 @@ UNDATED_SHARE = 0.3  # of the dialogues without a date in a call, for servers th
 WRITER_ROWS = 16  # per step
 PLAIN_ROWS = 8, 13  # among those in the two halves of the training, whose end decides the style
 WEIGHTS = Weights(decision=2.0, name=1.0)
+CALIBRATION_TOOLSETS = 16
+CALIBRATION_TOOLS = 4  # of each
 FORM = TaskForm(chat=True)
 _DATE = re.compile(r"\d{4}-\d\d-\d\d")
 
@@ -73,6 +77,26 @@ def build_writer_batches(base: Base, steps: int) -> Iterator[list[Target]]:
             for prompt, whole in batched(prompt_tokens(base.tokenizer, texts), 2, strict=True)
             if base.context is None or len(whole) <= base.context
         ]
+
+
+def list_calibration_groups(base: Base) -> list[Group]:
+    """Return requests with their calls for parts of some toolsets."""
+    rng = random.Random(0)
+    groups = []
+    for toolset in rng.sample(read_corpus(), CALIBRATION_TOOLSETS):
+        tools = _shuffle(toolset.tools, rng)[:CALIBRATION_TOOLS]
+        names = {tool["name"] for tool in tools}
+        targets = [
+            target
+            for dialogue in _shuffle(toolset.dialogues, rng)
+            for calls in [next(one for one in dialogue.messages if one.role == "assistant").calls]
+            if calls and all(call["name"] in names for call in calls)
+            for target in islice(encode_targets(base, FORM, tools, dialogue), 1)
+        ][:BATCH_ROWS]
+        if targets:
+            context = list(commonprefix([target.prompt[:-1] for target in targets]))
+            groups.append(Group([(target.prompt[len(context) :], target.ids) for target in targets], context))
+    return groups
 
 
 def _shuffle[T](items: Sequence[T], rng: random.Random) -> list[T]:
