@@ -24,6 +24,7 @@ CONTROLS = {
     "GRPO": ("learner.prompts=4",),
     "trained writer": ("selfplay.weight=1",),
     "four members": ("agents=4",),
+    "four members, cores": ("agents=4", "adapter.kind=cores"),
     "four members, sparse signs of A": ("agents=4", "learner.freeze_b=true"),
     "four members, 2.4% of the signs of A, at 1.5 times the rate": (
         "agents=4",
