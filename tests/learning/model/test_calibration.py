@@ -22,10 +22,10 @@ def draw_rows(seed):
     return [(rng.integers(3, 20, 3 + n % 4).tolist(), rng.integers(3, 20, 2).tolist()) for n in range(20)]
 
 
-def calibrate(base, seed=0, **options):
+def calibrate(base, seed=0, context=(), **options):
     probe = Policy(base, rank=1, alpha=1.0, **options)
     probe.set(probe.initial(0))
-    return calibrate_bases(probe, RANK, WIDTH, [Group(draw_rows(seed))])
+    return calibrate_bases(probe, RANK, WIDTH, [Group(draw_rows(seed), context)])
 
 
 @pytest.fixture(scope="module")
@@ -44,10 +44,12 @@ def test_a_basis_spans_the_strongest_directions_and_evens_them_out():
     assert spreads[0] < 1.5 * spreads[-1]
 
 
-def test_only_other_text_changes_the_fingerprint(base):
+@pytest.mark.parametrize("context", [(), (7, 8, 9)])
+def test_only_other_text_changes_the_fingerprint(base, context):
     """Transformers' modules round differently than the plain forward pass, as another processor does."""
-    plain, modules = calibrate(base), calibrate(base, plain=False)
-    assert plain.fingerprint == modules.fingerprint != calibrate(base, seed=1).fingerprint
+    plain, modules = calibrate(base, 0, context), calibrate(base, 0, context, plain=False)
+    assert plain.fingerprint == modules.fingerprint != calibrate(base, 1, context).fingerprint
+    assert plain.fingerprint != calibrate(base, 0, (5, 4)).fingerprint
     for name, array in plain.arrays.items():
         np.testing.assert_allclose(modules.arrays[name], array, atol=2e-3 * np.abs(array).max())
 
