@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
+from adapter_size import trainable_parameters
 from transformers import LlamaConfig, MistralConfig, PhiConfig, PretrainedConfig
 
 from symphony_fl.learning.model.model_check import ModelError
-from symphony_fl.learning.model.modules.adapter_size import trainable_parameters
 
 TINYLLAMA = LlamaConfig(
     vocab_size=32000,

@@ -19,7 +19,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, fields, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TextIO
+from typing import Any, TextIO
 
 from symphony_fl.data.conversations import decode_conversation, encode_conversation, parse_cell
 from symphony_fl.data.errors import DataError, RowError
@@ -30,9 +30,6 @@ from symphony_fl.learning.feedback.formats import WRITERS, read_row, write
 from symphony_fl.learning.feedback.records import Provenance, Record, signed
 from symphony_fl.learning.feedback.store import FeedbackStore, batches
 from symphony_fl.storage.folders import private_opener
-
-if TYPE_CHECKING:
-    from datasets import IterableDataset
 
 OWN = "symphony"
 FORMATS = (OWN, *WRITERS)
@@ -310,21 +307,3 @@ def _redact_text(text: str, patterns: Sequence[re.Pattern[str]]) -> str:
     for pattern in patterns:
         text = pattern.sub(REDACTED, text)
     return text
-
-
-def as_dataset(path: Path, kind: str) -> IterableDataset:
-    """Stream the stored records of one kind as a `datasets` dataset with TRL's columns."""
-    from datasets import IterableDataset
-
-    return IterableDataset.from_generator(_iter_trl_rows, gen_kwargs={"path": path, "kind": kind})
-
-
-def _iter_trl_rows(path: Path, kind: str) -> Iterator[dict[str, Any]]:
-    """Yield the records of one kind from the feedback database at `path`, as rows of TRL's dataset format."""
-    store = FeedbackStore(path)
-    try:
-        for record in store:
-            if record.content.kind == kind:
-                yield from WRITERS["trl"](record.content)
-    finally:
-        store.close()

@@ -9,6 +9,6 @@ rubric.py           content-based grading of one answer against criteria
 pairwise.py         comparison of two answers in both presentations, A-B and B-A
 collab_eval.py      a panel that judges independently, discusses, and decides
 dual_evaluation.py  feedback from comparing answers with an expert's
-reliability.py      agreement between judges, and each judge's consistency
+reliability.py      the screening of a judge on pairs with known answers
 examination.py      screening of judges on questions with known answers
 """

@@ -6,15 +6,12 @@ A checkpoint says how many records a log has and the root of their Merkle tree, 
     42                       records
     <root hash, base64>
 
-A witness that has verified the log cosigns the same text with a timestamp. With its signatures the text is a signed
-note (c2sp.org/signed-note), which other implementations read.
+A witness that has verified the log cosigns the same text with a timestamp.
 """
 
 from __future__ import annotations
 
 import base64
-import hashlib
-from collections.abc import Iterable
 from dataclasses import dataclass
 
 from cryptography.exceptions import InvalidSignature
@@ -28,8 +25,6 @@ from symphony_fl.identity.did_key import (
 )
 
 # Signature types of signed notes
-_CHECKPOINT_KEY = b"\x01"
-_COSIGNATURE_KEY = b"\x04"
 
 
 @dataclass(frozen=True)
@@ -105,39 +100,6 @@ def cosign(private_key: bytes, seen: Checkpoint, time: int) -> Cosignature:
     signature = load_private_key(private_key).sign(_build_cosigned_text(seen.log, seen.size, seen.root, time))
     witness = did_from_public_key(public_key_of(private_key))
     return Cosignature(seen.log, seen.size, seen.root, witness, time, signature)
-
-
-def signed_note(checkpoint: Checkpoint, signer: str, cosignatures: Iterable[Cosignature]) -> str:
-    """Format a checkpoint and its matching cosignatures as a signed note.
-
-    Parameters
-    ----------
-    signer : did:key whose signature the checkpoint has.
-    """
-    lines = [_format_signature_line(signer, _CHECKPOINT_KEY, checkpoint.signature)]
-    for cosignature in cosignatures:
-        if (cosignature.log, cosignature.size, cosignature.root) == (
-            checkpoint.log,
-            checkpoint.size,
-            checkpoint.root,
-        ):
-            lines.append(
-                _format_signature_line(
-                    cosignature.witness,
-                    _COSIGNATURE_KEY,
-                    cosignature.time.to_bytes(8, "big") + cosignature.signature,
-                )
-            )
-    return checkpoint.text + "\n" + "".join(lines)
-
-
-def _format_signature_line(name: str, kind: bytes, signature: bytes) -> str:
-    """Return a C2SP signed-note line for the did:key `name`: its name, then its key id and signature in base64.
-
-    `kind` is the signature type byte: `_CHECKPOINT_KEY` or `_COSIGNATURE_KEY`.
-    """
-    key_id = hashlib.sha256(name.encode() + b"\n" + kind + public_key_from_did(name)).digest()[:4]
-    return f"— {name} {base64.b64encode(key_id + signature).decode()}\n"
 
 
 def _build_cosigned_text(log: str, size: int, root: bytes, time: int) -> bytes:

@@ -16,10 +16,10 @@ from symphony_fl.learning.feedback.algorithms.awr import awr_loss, awr_weights
 from symphony_fl.learning.feedback.algorithms.dpo import dpo_loss
 from symphony_fl.learning.feedback.algorithms.group_relative import rloo_advantages
 from symphony_fl.learning.feedback.algorithms.ppo import generalized_advantages, ppo_loss
-from symphony_fl.learning.feedback.algorithms.rehearsal import kl_divergence
 from symphony_fl.learning.feedback.algorithms.rrhf import rrhf_loss
 from symphony_fl.learning.feedback.privacy import epsilon_spent, flip_rate
 from symphony_fl.learning.privacy.accounting import DELTA
+from symphony_fl.learning.rl.token_scores import compute_token_kl
 
 EXACT = {"rel": 1e-12, "abs": 1e-12}
 
@@ -133,6 +133,11 @@ def test_ppo() -> None:
 def test_leave_one_out() -> None:
     found = rloo_advantages(torch.tensor([[1.0, 0.0, 0.5], [2.0, 2.0, 2.0]]))
     assert found.tolist() == [[0.75, -0.75, 0.0], [0.0, 0.0, 0.0]]
+
+
+def kl_divergence(reference: torch.Tensor, logits: torch.Tensor, mask: torch.Tensor) -> torch.Tensor:
+    """Compute the mean per-token KL(reference || policy) from both logits [B, T, V] and a mask [B, T]."""
+    return (compute_token_kl(reference, logits) * mask).sum() / mask.sum()
 
 
 def test_rehearsal_kl_divergence() -> None:

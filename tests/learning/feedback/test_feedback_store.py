@@ -33,7 +33,7 @@ from symphony_fl.learning.feedback.contents import (
 from symphony_fl.learning.feedback.formats import WRITERS, read, write
 from symphony_fl.learning.feedback.records import Provenance, Record, signed
 from symphony_fl.learning.feedback.store import FeedbackFileError, FeedbackStore
-from symphony_fl.learning.feedback.transfer import as_dataset, export_file, import_file
+from symphony_fl.learning.feedback.transfer import export_file, import_file
 from symphony_fl.learning.skills.base import is_reserved
 
 SAID = Provenance(role="expert", domain="medicine", consent=True)
@@ -170,12 +170,6 @@ def test_draws_are_random_complete_and_exclude_held_out_records(store: FeedbackS
     some = [frozenset(store.draw(kinds, 9, np.random.default_rng(seed))) for seed in range(20)]
     assert {len(one) for one in some} == {9} and len(set(some)) > 15
     assert store.draw(["ranking"], 9, np.random.default_rng(0)) == []
-
-
-@pytest.mark.slow  # importing datasets takes seconds
-def test_a_dataset_for_trl(store: FeedbackStore) -> None:
-    store.add([Record(Preference("q", "a", "b")), Record(Reward("q", "a", 0.0))])
-    assert list(as_dataset(store.path, "preference")) == [{"prompt": "q", "chosen": "a", "rejected": "b"}]
 
 
 def test_a_foreign_file_is_rejected(tmp_path: Path) -> None:

@@ -9,10 +9,7 @@ from collections.abc import Callable, Sequence
 from itertools import product
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
-from examples import examples
 from symphony_fl.learning.feedback.contents import Preference, Reward
 from symphony_fl.learning.generation import Generated
 from symphony_fl.learning.judges import quoting
@@ -20,7 +17,7 @@ from symphony_fl.learning.judges.collab_eval import CollabEval
 from symphony_fl.learning.judges.dual_evaluation import evaluate
 from symphony_fl.learning.judges.pairwise import EQUAL, MARGIN, SwappedJudge, agreed
 from symphony_fl.learning.judges.quoting import quoted
-from symphony_fl.learning.judges.reliability import better_than_chance, cohen_kappa, reliabilities
+from symphony_fl.learning.judges.reliability import better_than_chance
 from symphony_fl.learning.judges.rubric import Criterion, Rubric, RubricJudge
 from symphony_fl.learning.judges.verdicts import Choice, Comparison, JudgeError, Pair
 
@@ -228,28 +225,6 @@ def test_a_panel_has_at_least_two_judges() -> None:
         CollabEval([_votes("A")], _votes("A"))
     with pytest.raises(JudgeError, match="rounds = -1"):
         CollabEval([_votes("A")] * 2, _votes("A"), rounds=-1)
-
-
-@examples(60)
-@given(st.lists(st.tuples(st.sampled_from("ABt"), st.sampled_from("ABt")), min_size=1, max_size=30))
-def test_kappa_matches_scikit_learn(labels: list[tuple[str, str]]) -> None:
-    from sklearn.metrics import cohen_kappa_score  # a second
-
-    first, second = zip(*labels, strict=True)
-    ours = cohen_kappa(first, second)
-    if len(set(first + second)) == 1:
-        assert ours == 1.0  # scikit-learn: not a number
-    else:
-        assert ours == pytest.approx(cohen_kappa_score(first, second))
-
-
-def test_reliability_reports_position_bias() -> None:
-    steady = [Comparison("A", 0.9, 5), Comparison("B", 0.7, 5)]
-    biased = [Comparison("tie", 0.5, 7, flipped=True), Comparison("B", 0.5, 7)]
-    found = reliabilities({"steady": steady, "biased": biased}, truth=["A", "B"])
-    assert (found["steady"].kappa, found["steady"].flipped) == (1.0, 0.0)
-    assert (found["biased"].flipped, found["biased"].tokens) == (0.5, 7.0)
-    assert reliabilities({"steady": steady, "other": steady})["other"].kappa == 1.0
 
 
 @pytest.mark.parametrize(

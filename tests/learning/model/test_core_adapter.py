@@ -7,6 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 import torch
+from adapter_size import trainable_parameters
 from hypothesis import given
 from hypothesis import strategies as st
 from peft import PeftModel
@@ -16,7 +17,6 @@ from examples import examples
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.model.base_model import Base, weights_digest
 from symphony_fl.learning.model.core_adapter import singular_bases
-from symphony_fl.learning.model.modules.adapter_size import trainable_parameters
 
 CONFIG = LlamaConfig(
     vocab_size=16,

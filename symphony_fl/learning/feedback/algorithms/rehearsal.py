@@ -29,11 +29,6 @@ from symphony_fl.learning.rl.shared_prompts import capture_logits, score_tokens
 from symphony_fl.learning.rl.token_scores import compute_token_kl
 
 
-def kl_divergence(reference: torch.Tensor, logits: torch.Tensor, mask: torch.Tensor) -> torch.Tensor:
-    """Compute the mean per-token KL(reference || policy) from both logits [B, T, V] and a mask [B, T]."""
-    return (compute_token_kl(reference, logits) * mask).sum() / mask.sum()
-
-
 class Rehearsal:
     """A replay buffer of the reference policy's answers to ``prompts``.
 
