@@ -88,7 +88,7 @@ def render_row(label: str, run: Record, default: Record | None) -> str:
     unrelated = np.array(run["tools"]) == ""
     cells = (
         label,
-        f"{_average(run, before):.3f}",
+        "" if run.get("rounds") == 0 else f"{_average(run, before):.3f}",
         score,
         difference,
         f"{fmean(by_tool[:WEAKEST]):.2f}",

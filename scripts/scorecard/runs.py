@@ -16,6 +16,7 @@ from scripts.scorecard.by_turn import score_turns
 from scripts.scorecard.cpu_time import measure_cpu
 from scripts.scorecard.jobs import DATASETS, JOBS, MODEL
 from scripts.scorecard.records import ALTERNATIVE, DEFAULTS, POOLED, SINGLE, Record, select_runs, write_rows
+from scripts.scorecard.tool_jobs import ON_THE_APPS
 from symphony_fl.build.model_size import uses_autocast
 from symphony_fl.build.sources import Source
 from symphony_fl.config.options import Recipe
@@ -79,10 +80,15 @@ def list_overrides(name: str, arm: str, records: list[Record]) -> list[str]:
     return overrides
 
 
+def locate_run(name: str, arm: str, seed: int, work: Path) -> Path:
+    """Return the folder of a run."""
+    return work / name / f"{arm}-{seed}".replace(" ", "-")
+
+
 def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: list[Record]) -> Record:
     """Train or resume one run through Flower, and return its record. Its CPU time includes all resumed parts."""
     job = JOBS[name]
-    folder = work / name / f"{arm}-{seed}".replace(" ", "-")
+    folder = locate_run(name, arm, seed, work)
     cpu_file = folder.with_name(f"{folder.name}.cpu")
     commit = name_commit()
     if not (folder / "recipe.json").exists():
@@ -90,6 +96,9 @@ def run_job(name: str, arm: str, seed: int, data: Path, work: Path, records: lis
         arguments = prepare_job(name, data, work)
         if arm == SINGLE:
             arguments["data"] = write_share(arguments["data"], seed, work / name / f"share-{seed}.jsonl")
+        if arm == ON_THE_APPS:
+            run_job("apps", DEFAULTS, seed, data, work, records)
+            arguments["start"] = locate_run("apps", DEFAULTS, seed, work)
         cpu_file.unlink(missing_ok=True)
         with measure_cpu(cpu_file):
             if arm == POOLED and isinstance(arguments.get("data"), list):

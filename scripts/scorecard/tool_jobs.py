@@ -20,7 +20,9 @@ APPS_PROMPT = (
 )
 UNRELATED_ROWS = 40  # from each of two datasets
 LISTED_NAMES = 300  # per app
+ON_THE_APPS = "self-play on the apps instead"
 CONTROLS = {
+    ON_THE_APPS: ("rounds=0",),
     "GRPO": ("learner.prompts=4",),
     "trained writer": ("selfplay.weight=1",),
     "four members": ("agents=4",),
