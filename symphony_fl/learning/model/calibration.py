@@ -134,7 +134,7 @@ def _differentiate(policy: Policy, rows: Sequence[Row], context: Sequence[int]) 
     """Take the gradient of the answers' loss in one pass, whatever the memory budget, since all members must agree."""
     device = policy.base.device
     forward = policy.forward(train=False)
-    held = list(context) if forward.forks_cache and forward.allows_gaps else []
+    held = list(context) if getattr(forward, "allows_gaps", False) else []
     sequences = [[*context[len(held) :], *prompt, *answer[:-1]] for prompt, answer in rows]
     ids, mask = (one.to(device) for one in left_padded(sequences, 0))
     positions = len(held) + (mask.cumsum(dim=1) - 1).clamp(min=0)
