@@ -202,7 +202,6 @@ CORE_TO_PERIPHERY = {
     "cli.results": {"cli.gateway"},
     "cli.routing": {"cli.gateway"},
     "serving.completions": {"requests.aggregation", "requests.payload", "requests.request"},
-    "serving.confidence": {"society.calibration"},
     "serving.finished_run": {"requests.request"},
     "serving.panel": {"serving.local_network"},
     "serving.predict_file": {"requests.aggregation"},
