@@ -24,8 +24,6 @@ from symphony_fl.identity.did_key import (
     public_key_of,
 )
 
-# Signature types of signed notes
-
 
 @dataclass(frozen=True)
 class Checkpoint:
