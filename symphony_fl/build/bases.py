@@ -76,14 +76,10 @@ def _calibrate_once(recipe: Recipe, policy: Policy, form: TaskForm) -> Path:
     def calibrate() -> Bases:
         if vector is None:
             return calibrate_bases(policy.build_lora(1), rank, width, groups)
-        layout = policy.lora.layout
         taken = choose_plain_rank(policy.kind, rank)
         probe = policy.build_lora(taken)
         probe.set(vector)
-        factors = {
-            name: vector[part].reshape(shape)
-            for (name, part), shape in zip(layout.slices().items(), layout.shapes, strict=True)
-        }
+        factors = policy.lora.layout.split(vector)
         return prepend_factors(calibrate_bases(probe, rank - taken, width - taken, groups), factors)
 
     def build(folder: Path) -> None:

@@ -68,6 +68,11 @@ class Layout:
             start += math.prod(shape)
         return slices
 
+    def split(self, vector: Vector) -> dict[str, Vector]:
+        """Return the named arrays of a flat vector, as views of it."""
+        parts = zip(self.slices().items(), self.shapes, strict=True)
+        return {name: vector[part].reshape(shape) for (name, part), shape in parts}
+
 
 def flatten(arrays: Mapping[str, np.ndarray]) -> tuple[Vector, Layout]:
     """Concatenate named floating-point arrays in the order of their sorted names.

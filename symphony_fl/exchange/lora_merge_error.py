@@ -32,23 +32,16 @@ def lora_merge_error(layout: Layout, adapters: Sequence[np.ndarray]) -> float | 
     None where the layout has no pair of factors (a frozen A, an r x r core): averages are exact then. 0.0 where all
     products are zero, as at the start of a run.
     """
-    slices = layout.slices()
-    shapes = dict(zip(layout.names, layout.shapes, strict=True))
     pairs = [(name, name.replace(_A, _B)) for name in layout.names if _A in name]
     if not pairs:
         return None
+    factors = list(map(layout.split, adapters))
     squared_error = squared_norm = 0.0
-    for name_a, name_b in pairs:
-        a = _stack_factors(adapters, slices[name_a], shapes[name_a])
-        b = _stack_factors(adapters, slices[name_b], shapes[name_b])
+    for pair in pairs:
+        a, b = (np.stack([one[name] for one in factors]).astype(np.float64) for name in pair)
         squared_error += _square_of_mean_product(b - b.mean(axis=0), a - a.mean(axis=0))
         squared_norm += _square_of_mean_product(b, a)
     return float(np.sqrt(squared_error / squared_norm)) if squared_norm > 0 else 0.0
-
-
-def _stack_factors(adapters: Sequence[np.ndarray], part: slice, shape: tuple[int, ...]) -> np.ndarray:
-    """Return one LoRA matrix, the slice `part`, of each of the n flat adapters as float64 [n, *shape]."""
-    return np.stack([adapter[part].reshape(shape) for adapter in adapters]).astype(np.float64)
 
 
 def _square_of_mean_product(b: np.ndarray, a: np.ndarray) -> float:

@@ -117,7 +117,7 @@ class ModelFormat:
 
         ``exact`` keeps float16 weights in float32.
         """
-        flat = {name: model.weights[part] for name, part in self.layout.slices().items()}
+        flat = self.layout.split(model.weights)
         flat |= self.read_buffers(model.buffers)
         record = ArrayRecord()
         for name, shape, dtype, is_buffer in self.specs:

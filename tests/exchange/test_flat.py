@@ -14,8 +14,9 @@ def test_the_layout_finds_every_array_in_the_vector(shapes: dict[str, list[int]]
     arrays = {name: rng.standard_normal(shape).astype(np.float32) for name, shape in shapes.items()}
     vector, layout = flatten(arrays)
     assert layout.names == tuple(sorted(arrays))
-    for name, shape, part in zip(layout.names, layout.shapes, layout.slices().values(), strict=True):
-        assert np.array_equal(vector[part].reshape(shape), arrays[name])
+    parts = layout.split(vector)
+    assert parts.keys() == arrays.keys()
+    assert all(np.array_equal(parts[name], arrays[name]) for name in arrays)
 
 
 def test_order_is_that_of_sorted_names() -> None:

@@ -134,9 +134,9 @@ def pack_starter(policy: Policy, model: str, steps: int, layers: int) -> str:
     if not np.isfinite(vector).all():
         raise ModelError(f"the starter of {model} has diverged; set tasks.rows.warm_start=0")
     arrays = {}
-    for (name, part), shape in zip(policy.layout.slices().items(), policy.layout.shapes, strict=True):
-        scale = np.abs(vector[part]).max(keepdims=True) / 127
-        arrays[name] = np.round(vector[part] / np.where(scale, scale, 1)).astype(np.int8).reshape(shape)
+    for name, factor in policy.layout.split(vector).items():
+        scale = np.abs(factor.ravel()).max(keepdims=True) / 127
+        arrays[name] = np.round(factor / np.where(scale, scale, 1)).astype(np.int8)
         arrays[f"{name}.scale"] = scale
     values = {
         "model": model,
@@ -156,10 +156,10 @@ def _unpack(values: dict[str, Any], policy: Policy, seed: int) -> np.ndarray:
     arrays = safetensors.numpy.load(zstandard.decompress(base64.b64decode(values["factors"])))
     gain = values["alpha"] / values["rank"] * _get_rank(policy) / policy.alpha
     vector = policy.initial(seed)
-    for (name, part), shape in zip(policy.layout.slices().items(), policy.layout.shapes, strict=True):
+    for name, array in policy.layout.split(vector).items():
         if name in arrays:
             factor = arrays[name] * arrays[f"{name}.scale"] * (gain if ".lora_B." in name else 1)
-            vector[part].reshape(shape)[tuple(map(slice, factor.shape))] = factor
+            array[tuple(map(slice, factor.shape))] = factor
     return vector
 
 
