@@ -23,7 +23,7 @@ def write_answer_count(folder: Path, key: str, part: int, answered: int, total: 
 def read_answer_counts(run: Path) -> tuple[int, int] | None:
     """Return the answered and all tasks of the evaluation that last advanced; None if there is none to read."""
     try:
-        files = list((run / EVALUATIONS).glob(f"*/*{SUFFIX}"))
+        files = list((run / EVALUATIONS).rglob(f"*{SUFFIX}"))
         latest = max(files, key=lambda file: file.stat().st_mtime_ns)
         key = latest.name.rpartition("-")[0]
         answered = 0
