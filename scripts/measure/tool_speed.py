@@ -11,14 +11,10 @@ in a network namespace with only loopback, which needs root on Linux.
 
 import argparse
 import json
-import os
-import pty
 import random
-import socket
-import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
@@ -27,26 +23,16 @@ import numpy as np
 import openai
 import psutil
 
+from scripts.measure.commands import start_chat, start_server
 from scripts.measure.dialogues import is_right, read_lines
 from scripts.measure.paired import compute_margin
-from tests.support.namespaces import loopback_only, require_namespace
+from tests.support.namespaces import require_namespace
 
 WARM_UP = 2  # requests
 MAX_TOKENS = 128
-PROMPT = b"> "
 
 Row = Mapping[str, Any]
 Ask = Callable[[Row], str]
-
-
-@contextmanager
-def start_command(command: Sequence[str], **streams: Any) -> Iterator[psutil.Popen]:
-    with loopback_only(), psutil.Popen(command, **streams) as process:
-        try:
-            yield process
-        finally:
-            for one in (*process.children(recursive=True), process):
-                one.kill()
 
 
 @contextmanager
@@ -67,35 +53,15 @@ def open_server(options: argparse.Namespace) -> Iterator[tuple[psutil.Popen, Ask
                 calls.append({"name": call.function.name, "arguments": json.loads(call.function.arguments)})
         return f"{'right' if is_right(row, calls, schemas) else 'wrong'} {calls or choice.message.content!r}"
 
-    with start_command(options.command, stdout=sys.stderr) as process:
-        while process.poll() is None:
-            with suppress(OSError), socket.create_connection(("127.0.0.1", options.port)):
-                break
-            time.sleep(0.1)
+    with start_server(options.command, options.port) as process:
         yield process, ask
 
 
 @contextmanager
 def open_chat(options: argparse.Namespace) -> Iterator[tuple[psutil.Popen, Ask]]:
     """Yield the command in a terminal, and a function that returns its answer to a row's last message."""
-    terminal, other = pty.openpty()
-
-    def read_answer() -> str:
-        text = b""
-        while text.rpartition(b"\n")[2] != PROMPT:
-            text += os.read(terminal, 4096)
-            if text.endswith(b"[y/N/always] "):
-                os.write(terminal, b"n\n")
-        return repr(text.decode())
-
-    def ask(row: Row) -> str:
-        os.write(terminal, f"{row['messages'][-1]['content']}\n".encode())
-        return read_answer()
-
-    with start_command(options.command, stdin=other, stdout=other, stderr=subprocess.STDOUT) as process:
-        os.close(other)
-        read_answer()
-        yield process, ask
+    with start_chat(options.command) as (process, ask):
+        yield process, lambda row: repr(ask(row["messages"][-1]["content"]))
 
 
 def count_seconds(process: psutil.Process) -> float:
