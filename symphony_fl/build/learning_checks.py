@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from symphony_fl.build.sources import (
     find_proposing_source,
-    find_starter,
     get_source,
 )
 from symphony_fl.build.weights import check_weights
@@ -34,18 +33,16 @@ def check_grpo_options(recipe: Recipe) -> None:
     check_weights(recipe, learner.weights)
     if learner.optimizer == "whitened" and recipe.adapter.kind not in ("lora", "cores"):
         raise RecipeError("learner.optimizer = 'whitened': needs adapter.kind 'lora' or 'cores'")
-    if learner.freeze_b and not (
-        recipe.adapter.kind == "lora" and (recipe.adapter.start or find_starter(recipe))
-    ):
-        raise RecipeError(
-            "learner.freeze_b: needs adapter.kind 'lora', and the starter or adapter.start; a new B is 0"
-        )
     changed = learner.model_dump(exclude_defaults=True)
     proposes = isinstance(recipe.selfplay, SelfPlayOptions) and not recipe.tasks.rows
     for is_ignored, names, condition in (
         (not learner.kl, ("kl_correction", "kl_reference"), "unless learner.kl is above 0"),
         (learner.optimizer == "whitened", ("beta2",), "with learner.optimizer=whitened"),
-        (learner.optimizer != "whitened", ("freeze_b",), "unless learner.optimizer is whitened"),
+        (
+            (learner.optimizer, recipe.adapter.kind) != ("whitened", "lora"),
+            ("one_component",),
+            "unless learner.optimizer is whitened and adapter.kind is lora",
+        ),
         (not learner.prompts, ("kl", "supervise"), "with learner.prompts=0"),
         (
             proposes or recipe.privacy.epsilon or recipe.strategy.name == "centralized",

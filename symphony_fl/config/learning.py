@@ -99,8 +99,8 @@ class GRPOOptions(LearnerOptions):
     optimizer: Literal["adamw", "whitened"] = option(
         "adamw", "whitened: orthogonalized momentum that damps the directions common to all tokens"
     )
-    freeze_b: bool = option(
-        False, "whitened steps train only LoRA's A, and B stays that of the trained start"
+    one_component: bool = option(
+        False, "a round of whitened steps changes only the strongest rank component of each LoRA factor"
     )
     backtrack: bool = option(
         False, "undo a round's change that blows up the loss, and retry it at half the length"

@@ -48,7 +48,7 @@ ADDED: dict[type[Options], dict[str, Any]] = {
     GRPOOptions: {
         "optimizer": "adamw",
         "backtrack": False,
-        "freeze_b": False,
+        "one_component": False,
         "weights": [],
         "supervised": 0,
         "supervised_weight": 1.0,

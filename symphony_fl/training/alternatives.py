@@ -77,7 +77,7 @@ def pool_files(recipe: Recipe, file: Path) -> Recipe:
 def _dump_local(recipe: Recipe) -> Values:
     """Return the settings that need no peers."""
     values = recipe.model_dump(include=_LOCAL_SECTIONS)
-    values["learner"].pop("freeze_b", None)  # it serves a sparse exchange
+    values["learner"].pop("one_component", None)  # it serves a sparse exchange
     if "share" in values["selfplay"]:
         values["selfplay"]["share"] = 0
     return values

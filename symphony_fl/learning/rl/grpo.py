@@ -123,6 +123,7 @@ class GRPO:
         """
         meter = Meter()
         start = self.gradient.policy.get()
+        self.gradient.start_round()
         self._measure_step = None
         probed = None if self.probes is None else self.probes.probe(self.gradient, round, meter)
         proposals: list[Task] = []

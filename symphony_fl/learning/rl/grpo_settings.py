@@ -49,7 +49,7 @@ class GRPOSettings:
     explore: int = 0
     optimizer: str = "adamw"
     backtrack: bool = False
-    freeze_b: bool = False
+    one_component: bool = False
 
     def compute_rate(self, round: int, step: int = 0, steps: int = 1) -> float:
         """Return the learning rate at `step` (from 0) of the `steps` of a round (from 1).

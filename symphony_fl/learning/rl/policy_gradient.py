@@ -49,12 +49,17 @@ class PolicyGradient:
         self.settings = settings
         build: Callable[..., AdamW] = partial(CoreSteps if whiten else AdamW, policy.parameters())
         if whiten and policy.kind == "lora":
-            build = partial(Whitened, policy, freeze_b=settings.freeze_b)
+            build = partial(Whitened, policy, one_component=settings.one_component)
         self.optimizer: AdamW = build(
             rate=settings.learning_rate,
             betas=settings.betas,
             weight_decay=settings.weight_decay,
         )
+
+    def start_round(self) -> None:
+        """Tell the optimizer that a round begins."""
+        if isinstance(self.optimizer, Whitened):
+            self.optimizer.start_round()
 
     def state(self) -> dict[str, np.ndarray]:
         """Return the optimizer's ``exp_avg`` and ``exp_avg_sq``, float32 [size] in layout order, and ``step``."""

@@ -13,6 +13,9 @@ token's vector is normalized, since a few tokens would otherwise decide C. C nev
 A step of one factor is multiplied by the other. Its length therefore falls as both grow, which keeps the change of B A
 in proportion to the learning rate.
 
+With `one_component`, a round changes one row of each A and one column of each B: that with the largest whitened
+momentum at its first step. The step keeps its length. Its update is thus sparse before any selection.
+
 Shapes: F factors of one shape, R rank, D inputs of A or outputs of B, K directions, N tokens.
 """
 
@@ -24,7 +27,7 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 import torch
-from torch.nn.functional import normalize
+from torch.nn.functional import normalize, one_hot
 
 from symphony_fl.learning.model.adapters import Policy
 from symphony_fl.learning.rl.adamw import AdamW
@@ -93,7 +96,7 @@ class Whitened(AdamW):
         rate: float,
         betas: tuple[float, float],
         weight_decay: float,
-        freeze_b: bool = False,
+        one_component: bool = False,
     ) -> None:
         super().__init__(policy.parameters(), rate=rate, betas=betas, weight_decay=weight_decay)
         named = dict(zip(policy.layout.names, self._parameters, strict=True))
@@ -101,8 +104,9 @@ class Whitened(AdamW):
             (named[name], named[name.replace(".lora_A.", ".lora_B.")]) for name in named if ".lora_A." in name
         ]
         self._transposed: set[torch.Tensor] = {b for _, b in self._pairs}
-        self._frozen = self._transposed if freeze_b else set()
-        observable = policy.list_unrouted_factors() - self._frozen
+        self._one_component = one_component
+        self._masks: dict[SecondMoments, torch.Tensor] = {}  # of the round's components, [F, R, 1]
+        observable = policy.list_unrouted_factors()
         groups: dict[torch.Size, list[torch.Tensor]] = defaultdict(list)
         for factor in self._parameters:
             if factor in observable:
@@ -123,6 +127,10 @@ class Whitened(AdamW):
             moments, index = self._streams[factor]
             moments.add(index, vectors)
 
+    def start_round(self) -> None:
+        """Let the next step choose the components anew."""
+        self._masks.clear()
+
     def zero_grad(self) -> None:
         """Reset the gradients and the recorded vectors."""
         super().zero_grad()
@@ -134,8 +142,6 @@ class Whitened(AdamW):
         """Update the parameters, unless none has a gradient."""
         if all(one.grad is None for one in self._parameters):
             return
-        for factor in self._frozen:
-            factor.grad = None
         lengths = self._compute_lengths()
         for factors, moments in self._groups:
             self._step_group(factors, moments, lengths)
@@ -178,8 +184,16 @@ class Whitened(AdamW):
             momenta.append(self._orient(factor, state["exp_avg"].lerp_(gradient, 1 - self._betas[0])))
             factor.grad = None
         moments.update(max(RENEWAL, 1 / (float(self.state[factors[0]]["step"]) + PRIOR_STEPS)))
-        steps_FRD = orthogonalize(torch.stack(momenta), moments)
-        steps_FRD *= math.sqrt(steps_FRD.shape[2])
+        momentum_FRD = torch.stack(momenta)
+        _, rank, width = momentum_FRD.shape
+        if self._one_component:
+            if moments not in self._masks:
+                strengths_FR = (moments.solve(momentum_FRD) * momentum_FRD).sum(dim=2)
+                self._masks[moments] = one_hot(strengths_FR.argmax(dim=1), rank).unsqueeze(2)
+            steps_FRD = orthogonalize(momentum_FRD * self._masks[moments], moments) * math.sqrt(rank)
+        else:
+            steps_FRD = orthogonalize(momentum_FRD, moments)
+        steps_FRD *= math.sqrt(width)
         for factor, step_RD in zip(factors, steps_FRD, strict=True):
             factor.mul_(1 - self.rate * self._weight_decay)
             factor.sub_(self._orient(factor, step_RD) * lengths[factor])

@@ -1,4 +1,4 @@
-"""Adapters whose updates can be sparse, in place of dense signs of both factors: cores, or A behind a trained B."""
+"""Adapters whose updates can be sparse, in place of dense signs of both factors: cores, or single components."""
 
 from __future__ import annotations
 
@@ -49,20 +49,20 @@ def choose_cores(facts: Facts, draft: Draft) -> Iterator[Choice]:
         yield from select_parts("text", "momentum")
         if recipe.gossips and recipe.exchange.rule.name == "epidemic":
             yield from select_parts("text", "sparse")
-            yield from _choose_outer_step(facts)
+            yield from _choose_outer_step(facts, "text")
 
 
 def choose_sparse_factors(facts: Facts, draft: Draft) -> Iterator[Choice]:
-    """Choose a sparse exchange if the user has frozen LoRA's B."""
+    """Choose a sparse exchange if the user trains one component per round."""
     recipe = draft.recipe
-    if getattr(recipe.learner, "freeze_b", False) and _can_be_sparse(facts, recipe):
+    if getattr(recipe.learner, "one_component", False) and _can_be_sparse(facts, recipe):
         yield from select_parts("tools", "sparse")
-        yield from _choose_outer_step(facts)
+        yield from _choose_outer_step(facts, "tools")
 
 
-def _choose_outer_step(facts: Facts) -> Iterator[Choice]:
+def _choose_outer_step(facts: Facts, preset: str) -> Iterator[Choice]:
     if not _sets_exchange(facts, "rule", "selection", "codec"):
-        yield from select_parts("text", "outer_step")
+        yield from select_parts(preset, "outer_step")
 
 
 def _can_be_sparse(facts: Facts, recipe: Recipe) -> bool:

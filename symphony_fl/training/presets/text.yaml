@@ -64,7 +64,7 @@ sparse:
   reason: This share of the signs learns about as much as all signs of LoRA's factors.
 
 outer_step:
-  when: The same or a sparse exchange on tools, unless you set an option of the rule, the selection or the codec
+  when: The same, unless you set an option of the rule, the selection or the codec
   values:
     exchange.rule.match_rate: false
     exchange.rule.eta: 3.3

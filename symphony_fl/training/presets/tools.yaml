@@ -94,11 +94,19 @@ weak_tools:
   reason: Most requests go to the tools on which the network fails.
 
 sparse:
-  when: Gossip with `learner.freeze_b`, unless you set an option of the adapter, optimizer or selection
+  when: Gossip with `learner.one_component`, unless you set an option of the adapter, optimizer or selection
   values:
     exchange.selection.name: topk
-    exchange.selection.density: 0.018
-  reason: The start's B is a basis that all members share. Sparse signs of A keep most of the gain, while those of B undo it.
+    exchange.selection.density: 0.028
+  reason: These few signs hold most of a change that lies in one component.
+
+outer_step:
+  when: The same, unless you set an option of the rule, the selection or the codec
+  values:
+    exchange.rule.match_rate: false
+    exchange.rule.eta: 1.5
+    exchange.rule.decay: 1.0
+  reason: The step makes up for the unsent part, which the next round's components would not carry.
 
 held_out:
   when: Tools without rows or test rows

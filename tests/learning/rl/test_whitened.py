@@ -54,17 +54,25 @@ def test_both_forward_passes_take_the_same_steps(tmp_path, width):
     assert difference < 0.02 * np.linalg.norm(plain.policy.get() - start)
 
 
-def test_a_frozen_b_stays_while_a_learns_and_resumes():
+def test_a_round_changes_one_component_of_each_factor():
     first = build_gradient(load_base("tiny"))
     first.imitate(PAIRS)
-    policy, start = first.policy, first.policy.get()
-    settings = GRPOSettings(0, 2, 1e-3, 16, weight_decay=0.1, freeze_b=True)
-    frozen, resumed = (PolicyGradient(policy, settings, whiten=True) for _ in range(2))
-    frozen.imitate(PAIRS)
-    resumed.load_state(frozen.state())
-    resumed.imitate(PAIRS)
-    for name, part in policy.layout.slices().items():
-        assert np.array_equal(policy.get()[part], start[part]) == (".lora_B." in name)
+    policy = first.policy
+    gradient = PolicyGradient(
+        policy, GRPOSettings(0, 2, 1e-3, 16, weight_decay=0.0, one_component=True), whiten=True
+    )
+    rounds = []
+    for pairs in (PAIRS, PAIRS[:1]):
+        start = policy.get()
+        gradient.start_round()
+        losses = [gradient.imitate(pairs) for _ in range(3)]
+        assert losses[-1] < losses[0]
+        changes = policy.layout.split(policy.get() - start)
+        rounds.append(
+            [np.flatnonzero(one.any(axis=int("lora_A" in name))).tolist() for name, one in changes.items()]
+        )
+    assert all(len(components) == 1 for changed in rounds for components in changed)
+    assert rounds[0] != rounds[1]
 
 
 def test_a_restored_state_gives_the_same_step():

@@ -59,12 +59,12 @@ def test_a_run_starts_from_the_starter_by_default(model, tools):
     assert trained.tasks.rows == recipe.tasks.rows
 
 
-def test_members_send_sparse_signs_of_a_if_they_freeze_a_trained_b(model, tools):
-    members = plan(model, tools, "agents=2", "learner.freeze_b=true")
-    assert members.density == 0.018 and plan(model, tools, "agents=2").density == 1
-    assert not derive_alone(members).learner.freeze_b
-    with pytest.raises(RecipeError, match="freeze_b: needs"):
-        plan_episodes(model, [], "learner.freeze_b=true", agents=2, tools=tools)
+def test_members_send_sparse_signs_if_they_train_one_component(model, tools):
+    members = plan(model, tools, "agents=2", "learner.one_component=true")
+    assert members.density == 0.028 and plan(model, tools, "agents=2").density == 1
+    assert not derive_alone(members).learner.one_component
+    with pytest.raises(RecipeError, match="one_component"):
+        plan(model, tools, "agents=2", "learner.one_component=true", "learner.optimizer=adamw")
 
 
 def test_members_with_a_share_of_the_tools_share_a_step(model, tmp_path):
