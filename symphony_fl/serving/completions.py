@@ -23,6 +23,7 @@ from symphony_fl.requests.aggregation import Completion
 from symphony_fl.requests.payload import Reply
 from symphony_fl.requests.request import MAX_TOKENS, Chat
 from symphony_fl.serving.answer_reader import AnswerReader
+from symphony_fl.serving.replies import keep_preamble
 
 logger = logging.getLogger(__name__)
 
@@ -64,8 +65,10 @@ def complete_jobs(policy: Policy, jobs: Sequence[Job]) -> list[Reply | None]:
         else:
             batches[limit, job.chat.temperature, job.chat.top_p].append(index)
     for (limit, _, _), indices in sorted(batches.items()):
+        batch = [jobs[index] for index in indices]
         try:
-            completed = _complete_batch(policy, [jobs[index] for index in indices], limit)
+            with keep_preamble(policy, [job.prompt for job in batch]):
+                completed = _complete_batch(policy, batch, limit)
         except Unusable as error:
             logger.warning("declined %d requests: %s", len(indices), error)
             continue

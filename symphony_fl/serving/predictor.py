@@ -35,7 +35,7 @@ from symphony_fl.serving.answer_reader import AnswerReader, Prediction
 from symphony_fl.serving.exported import is_export, list_load_arguments, read_export, replace_inputs
 from symphony_fl.serving.finished_run import ADAPTER, FinishedRun, RunAgent, load_policy
 from symphony_fl.serving.input_rows import RowRenderer
-from symphony_fl.serving.replies import TextSkill, render_input, select_skill
+from symphony_fl.serving.replies import TextSkill, keep_preamble, render_input, select_skill
 from symphony_fl.serving.run_folder import latest_run
 from symphony_fl.storage.folders import named_run, symphony_folder
 from symphony_fl.tools.episode import Approve
@@ -211,7 +211,9 @@ class Predictor:
                 predictions[index] = Prediction("", None, str(error))
         limit = max_new_tokens or self.recipe.learner.max_new_tokens
         if self.approve is None:
-            completed = self._complete(policy, list(prompts.values()), limit, constrain)
+            batch = list(prompts.values())
+            with keep_preamble(policy, batch):
+                completed = self._complete(policy, batch, limit, constrain)
             predictions |= zip(prompts, completed, strict=True)
         else:  # one at a time, so that their effects follow the order of the inputs
             for index, prompt in prompts.items():

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import AbstractContextManager, nullcontext
+from os.path import commonprefix
+
 from symphony_fl.build.learners import task_form
 from symphony_fl.config.options import Recipe
 from symphony_fl.learning.model.adapters import Policy
+from symphony_fl.learning.prompts.context import prompt_tokens
 from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.skills import SkillError, get_skill
 from symphony_fl.learning.skills.datasets.prompt_answer import PromptAnswer
@@ -43,4 +48,13 @@ def render_input(policy: Policy, recipe: Recipe, skill: TextSkill | None, text: 
     if isinstance(skill, QuestionSkill) and text.endswith("\nA:") and not form.chat:
         return Prompt(text, skill.stop)
     task = None if skill is None else requested_task(skill, text)
-    return form.question(policy.base, text) if task is None else form.prompt(policy.base, task)
+    prompt = form.question(policy.base, text) if task is None else form.prompt(policy.base, task)
+    return prompt.mark_input(text)
+
+
+def keep_preamble(policy: Policy, prompts: Sequence[Prompt]) -> AbstractContextManager[None]:
+    """Return a context that caches the preamble of a single prompt for later requests. A batch shares its start."""
+    if len(prompts) != 1 or not (prompt := prompts[0]).preamble:
+        return nullcontext()
+    texts = [(prompt.preamble, prompt.whole), (prompt.text, prompt.whole)]
+    return policy.keep_prefix(len(commonprefix(prompt_tokens(policy.base.tokenizer, texts))))

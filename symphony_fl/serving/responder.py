@@ -115,7 +115,7 @@ class Responder:
         task, guides, source = self._prepare_task(asked)
         if task is None:
             return None, (), ""
-        prompt = form.prompt(self.policy.base, task, chat.history)
+        prompt = form.prompt(self.policy.base, task, chat.history).mark_input(asked.question)
         prompt = replace(
             prompt, stop=(*prompt.stop, *chat.stop), vote=prompt.vote if chat.constrain else None
         )

@@ -114,6 +114,7 @@ class Policy:
         self._observer: Observer | None = None
         self._shared_prefix: SharedPrefix | None = None
         self._held_prefixes: dict[Hashable, Prefix] | None = None
+        self._known_prefix = 0
         with torch.random.fork_rng(devices=[]):  # A is drawn from the global generator
             if plain and base.weights is not None:
                 self._adapters = layer_adapters(base.weights, self._settings)
@@ -204,6 +205,7 @@ class Policy:
                 shared_prefix=self._shared_prefix,
                 held_prefixes=self._held_prefixes,
                 prefix_limit=common_start,
+                known_prefix=self._known_prefix,
             )
         )
 
@@ -230,6 +232,15 @@ class Policy:
             yield
         finally:
             self._held_prefixes = None
+
+    @contextmanager
+    def keep_prefix(self, tokens: int) -> Iterator[None]:
+        """Let the passes that are built inside the context cache their first `tokens`, however few those are."""
+        self._known_prefix = tokens
+        try:
+            yield
+        finally:
+            self._known_prefix = 0
 
     @contextmanager
     def observe(self, observer: Observer) -> Iterator[None]:

@@ -164,6 +164,7 @@ class Llama:
     shared_prefix: SharedPrefix | None = None
     held_prefixes: dict[Hashable, Prefix] | None = None
     prefix_limit: int = 0  # tokens; 0 for none
+    known_prefix: int = 0  # the same
 
     def apply(self, projection: Projection, x: torch.Tensor) -> torch.Tensor:
         """Compute a projection, and show it to the observer."""
@@ -372,7 +373,9 @@ def _run_layers(
     """
     tokens = _pack_tokens(llama, mask, ids.shape[1])
     layers = range(len(llama.layers))
-    length = measure_prefix(mask, ids.shape[1], llama.prefix_limit) if llama.is_wide else 0
+    length = (
+        measure_prefix(mask, ids.shape[1], llama.prefix_limit, llama.known_prefix) if llama.is_wide else 0
+    )
     if not (length and llama.count_frozen_layers()):
         x = tokens.packed(_embed(llama, ids))
         attention = _prepare_attention(llama, mask, positions, cache)

@@ -105,15 +105,17 @@ class SharedPrefix:
         return copy
 
 
-def measure_prefix(mask: torch.Tensor, new: int, limit: int = 0) -> int:
+def measure_prefix(mask: torch.Tensor, new: int, limit: int = 0, known: int = 0) -> int:
     """Return the reusable length of a single row or tree of `new` tokens that nothing precedes; otherwise 0.
 
-    A `limit` above 0 bounds the length.
+    A `limit` above 0 bounds the length. A `known` length, of a start that is expected to recur, is taken as it is.
     """
-    if len(mask) > 1 or mask.shape[-1] != new or new <= MIN_PREFIX:
+    if len(mask) > 1 or mask.shape[-1] != new or new <= (known or MIN_PREFIX):
         return 0
     seen_by_last = mask.reshape(-1, new)[-1, :-1]
     common = int(seen_by_last.long().cumprod(dim=0).sum())
+    if 0 < known <= min(common, MAX_PREFIX):
+        return known
     length = min(common, limit or common, MAX_PREFIX) // BLOCK * BLOCK
     return length if length >= MIN_PREFIX else 0
 

@@ -8,7 +8,7 @@ steps. The end-of-sequence token and the token limit also apply.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from symphony_fl.learning.skills import Task, get_skill
@@ -32,6 +32,12 @@ class Prompt:
     scenario: Any = field(default=None, compare=False)  # a `Scenario`; its completion is a whole episode
     tools: Sequence[dict[str, Any]] = field(default=(), compare=False)  # of a row, offered in `tool_format`
     tool_format: Any = field(default=None, compare=False)  # a `ToolFormat`
+    preamble: str = field(default="", compare=False)  # the start of `text` that precedes a user's input
+
+    def mark_input(self, text: str) -> Prompt:
+        """Return the prompt with the `preamble` before this input. An episode keeps its own start."""
+        start = self.text.rfind(text.strip())
+        return self if start < 0 or self.scenario else replace(self, preamble=self.text[:start])
 
 
 def as_prompt(prompt: Prompt | str) -> Prompt:

@@ -9,11 +9,13 @@ import torch
 from random_policies import compute_gradient, compute_reference_logprobs, create_policy, measure_error
 
 from symphony_fl.learning.model import llama_forward, memory_budget, prefix_cache
+from symphony_fl.learning.prompts.prompt import Prompt
 from symphony_fl.learning.report import Meter
 from symphony_fl.learning.rl import micro_batches, shared_prompts
 from symphony_fl.learning.rl.batches import Scored, encoded
 from symphony_fl.learning.rl.grpo_settings import GRPOSettings
 from symphony_fl.learning.rl.policy_gradient import PolicyGradient
+from symphony_fl.serving.completions import Job, complete_jobs
 
 START = "the tools "
 PREFIX_TOKENS = 8
@@ -78,6 +80,17 @@ def test_passes_without_gradient_reuse_the_prefix_of_their_adapter(policy, reads
             assert measure_error(actual, compute_reference_logprobs(policy, rows)) < 1e-5
     assert reads.count(FROZEN) == 1
     assert reads.count(ADAPTED) == 2
+
+
+def test_single_requests_read_their_preamble_once_however_short(policy, reads):
+    texts = ["x", "a longer input", "to: to: "]
+    prompts = [Prompt(f"to: {text}=").mark_input(text) for text in texts]
+    replies = [complete_jobs(policy, [Job(prompt, 3)])[0] for prompt in prompts]
+    assert reads == [FROZEN, ADAPTED]
+    for prompt, reply in zip(prompts, replies, strict=True):
+        (plain,) = complete_jobs(policy, [Job(Prompt(prompt.text), 3)])
+        assert reply.completions == plain.completions
+        assert reply.confidence == pytest.approx(plain.confidence, rel=1e-4)
 
 
 def test_the_memory_plan_covers_the_cached_prefixes(policy):
